@@ -189,12 +189,12 @@ pub fn check_content(object: &Object) -> Result<(), Violation> {
 
 /// The same with another limit for texts, in bytes of UTF-8.
 pub fn check_content_of(object: &Object, text_bytes_max: usize) -> Result<(), Violation> {
-    check_members(object, Place { level: 0, in_array: false, text_bytes_max })
+    check_members(object, ValuePosition { level: 0, in_array: false, text_bytes_max })
 }
 
 /// Checks only the nesting, for documents with any keys. Deeper content cannot be stored.
 pub(crate) fn check_nesting(object: &Object) -> Result<(), Violation> {
-    fn check(value: &Value, place: Place) -> Result<(), Violation> {
+    fn check(value: &Value, place: ValuePosition) -> Result<(), Violation> {
         if let Value::Array(items) = value {
             let place = place.below()?;
             items.iter().try_for_each(|item| check(item, place))?;
@@ -205,7 +205,7 @@ pub(crate) fn check_nesting(object: &Object) -> Result<(), Violation> {
         }
         Ok(())
     }
-    let place = Place { level: 0, in_array: false, text_bytes_max: 0 };
+    let place = ValuePosition { level: 0, in_array: false, text_bytes_max: 0 };
     object
         .iter()
         .try_for_each(|(key, value)| check(value, place).map_err(|it| it.under(&shown(key))))
@@ -282,14 +282,14 @@ fn json_size_of_text(text: &str) -> usize {
 
 /// The position of a value, as far as the limits depend on it.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct ValuePosition {
     /// Counts the containers from the section's root, which is 0, down to the one that holds the value.
     level: usize,
     in_array: bool,
     text_bytes_max: usize,
 }
 
-impl Place {
+impl ValuePosition {
     /// The place of the values inside a container at this place. Fails if the container is nested too deep.
     fn below(self) -> Result<Self, Violation> {
         if self.level < NESTING_MAX {
@@ -301,7 +301,7 @@ impl Place {
     }
 }
 
-fn check_members(object: &Object, place: Place) -> Result<(), Violation> {
+fn check_members(object: &Object, place: ValuePosition) -> Result<(), Violation> {
     for (key, value) in object {
         check_key(key)
             .and_then(|()| check_value(value, place))
@@ -325,7 +325,7 @@ fn check_key(key: &str) -> Result<(), Violation> {
     }
 }
 
-fn check_value(value: &Value, place: Place) -> Result<(), Violation> {
+fn check_value(value: &Value, place: ValuePosition) -> Result<(), Violation> {
     match value {
         // An array is replaced as a whole, so a `null` inside one has nothing to delete.
         Value::Null if place.in_array => {
@@ -342,7 +342,7 @@ fn check_value(value: &Value, place: Place) -> Result<(), Violation> {
             place.text_bytes_max
         ))),
         Value::Array(items) => {
-            let place = Place { in_array: true, ..place.below()? };
+            let place = ValuePosition { in_array: true, ..place.below()? };
             items.iter().enumerate().try_for_each(|(index, item)| {
                 check_value(item, place).map_err(|violation| violation.under(&format!("[{index}]")))
             })

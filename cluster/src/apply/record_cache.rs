@@ -65,13 +65,13 @@ struct Records {
     holders: usize,
     /// The actor has asked for a record since the last eviction.
     is_used: bool,
-    by_place: BTreeMap<Place, Bytes>,
+    by_place: BTreeMap<RecordKey, Bytes>,
     bytes: usize,
 }
 
 /// Names a record of a device. The last one is dropped first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum RecordKey {
     Twin,
     Command(CommandSequence, CommandPart),
 }
@@ -143,8 +143,8 @@ impl Feed {
     }
 
     fn set(&mut self, table: Table, key: &[u8], value: Option<&Bytes>) {
-        let Some((device, place)) = Place::of(table, key) else { return };
-        if place == Place::Twin && is_planted(Mutation::HeldTwinStays) {
+        let Some((device, place)) = RecordKey::of(table, key) else { return };
+        if place == RecordKey::Twin && is_planted(Mutation::HeldTwinStays) {
             return;
         }
         let mut devices = self.held.0.lock();
@@ -162,7 +162,7 @@ impl Drop for Feed {
 impl CachedRecords {
     /// The encoded twin.
     pub(crate) fn twin(&self) -> Result<Option<Bytes>, Error> {
-        self.get(Place::Twin, || {
+        self.get(RecordKey::Twin, || {
             self.storage.get(Table::Twin, &keys::device(self.shard, &self.device))
         })
     }
@@ -183,14 +183,14 @@ impl CachedRecords {
         part: CommandPart,
     ) -> Result<Option<Bytes>, Error> {
         let key = || keys::of_mailbox(self.shard, &self.device, part, sequence);
-        self.get(Place::Command(sequence, part), || self.storage.get(Table::Mailbox, &key()))
+        self.get(RecordKey::Command(sequence, part), || self.storage.get(Table::Mailbox, &key()))
     }
 
     /// `read` runs without the lock, so that apply never waits for an actor's read of the disk. Its result is kept only if apply
     /// has changed nothing meanwhile.
     fn get(
         &self,
-        place: Place,
+        place: RecordKey,
         read: impl FnOnce() -> Result<Option<Bytes>, Error>,
     ) -> Result<Option<Bytes>, Error> {
         let before = {
@@ -225,7 +225,7 @@ impl Drop for CachedRecords {
 }
 
 impl Devices {
-    fn set(&mut self, device: &str, place: Place, value: Option<&Bytes>) {
+    fn set(&mut self, device: &str, place: RecordKey, value: Option<&Bytes>) {
         let Some(records) = self.by_id.get_mut(device) else { return };
         let others = self.bytes - records.bytes;
         records.set(place, value, DEVICE_BYTES_MAX.min(SHARD_BYTES_MAX - others));
@@ -234,11 +234,11 @@ impl Devices {
 }
 
 impl Records {
-    fn set(&mut self, place: Place, value: Option<&Bytes>, bytes_max: usize) {
+    fn set(&mut self, place: RecordKey, value: Option<&Bytes>, bytes_max: usize) {
         self.remove(place);
-        if let (Place::Command(sequence, CommandPart::Body), None) = (place, value) {
+        if let (RecordKey::Command(sequence, CommandPart::Body), None) = (place, value) {
             // The command has ended, and makes room for a later one.
-            self.remove(Place::Command(sequence, CommandPart::State));
+            self.remove(RecordKey::Command(sequence, CommandPart::State));
         }
         let Some(value) = value.filter(|value| weight(value) <= bytes_max) else { return };
         self.bytes += weight(value);
@@ -251,12 +251,12 @@ impl Records {
         }
     }
 
-    fn remove(&mut self, place: Place) {
+    fn remove(&mut self, place: RecordKey) {
         self.bytes -= self.by_place.remove(&place).map_or(0, |value| weight(&value));
     }
 }
 
-impl Place {
+impl RecordKey {
     /// The device and the place of a key, if an actor may hold its record.
     fn of(table: Table, key: &[u8]) -> Option<(&str, Self)> {
         if table == Table::Twin {

@@ -12,7 +12,7 @@ use drover_proto::record::{self, HistoryRun};
 use parking_lot::RwLock;
 
 use crate::storage::keys::Shelf;
-use crate::storage::runs::{self, LAST_PLACE, Place, SharedTail, Tail};
+use crate::storage::runs::{self, LAST_PLACE, RunKey, SharedTail, Tail};
 use crate::storage::{Error, Order, Storage, Table, Write, keys, late};
 use crate::wire::record::{chunk_end, source_from_record};
 
@@ -105,7 +105,7 @@ impl RunIndex {
 }
 
 /// Removed runs, each with the parts that are left of it.
-type Rests = BTreeMap<Place, Vec<HistoryRun>>;
+type Rests = BTreeMap<RunKey, Vec<HistoryRun>>;
 
 /// The runs that a cut has removed from chunks, by device.
 #[derive(Debug, Default)]
@@ -137,7 +137,7 @@ impl Removed {
         }
         let unstored: BTreeMap<_, _> = writes.iter().filter_map(of_index).collect();
         for ((device, shelf), mut rests) in self.0 {
-            let key = |place: Place| keys::history(shard, &device, shelf, place);
+            let key = |place: RunKey| keys::history(shard, &device, shelf, place);
             let range = key(rests.keys().next().copied().unwrap_or_default())..key(LAST_PLACE);
             // Returns whether runs are left to be found.
             let mut rewrite = |key: &[u8], old: Vec<HistoryRun>| {

@@ -30,7 +30,7 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 const REMOVALS_MAX: usize = 128;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ArtifactLocation {
     Here,
     Peer(NodeId),
     Bucket,
@@ -84,10 +84,11 @@ impl Artifacts {
         Store { objects: &*self.settings.folder, root: String::new(), name }
     }
 
-    /// The bucket for [`Place::Bucket`], otherwise this node's folder. Each cluster has a folder of its own in the bucket: a
+    /// The bucket for [`ArtifactLocation::Bucket`], otherwise this node's folder. Each cluster has a folder of its own in the bucket: a
     /// restored cluster with the same settings must not remove the artifacts of the original.
-    pub(super) fn store(&self, place: Place) -> Result<Store<'_>, Error> {
-        let Some(bucket) = self.settings.bucket.as_deref().filter(|_| place == Place::Bucket)
+    pub(super) fn store(&self, place: ArtifactLocation) -> Result<Store<'_>, Error> {
+        let Some(bucket) =
+            self.settings.bucket.as_deref().filter(|_| place == ArtifactLocation::Bucket)
         else {
             return Ok(self.folder());
         };
@@ -95,11 +96,11 @@ impl Artifacts {
         Ok(Store { objects: bucket, root, name: "the bucket in firmware.url".to_owned() })
     }
 
-    pub(super) fn place_of(&self, node: NodeId) -> Place {
-        if node == self.node { Place::Here } else { Place::Peer(node) }
+    pub(super) fn place_of(&self, node: NodeId) -> ArtifactLocation {
+        if node == self.node { ArtifactLocation::Here } else { ArtifactLocation::Peer(node) }
     }
 
-    pub(super) fn leader(&self) -> Result<Place, Error> {
+    pub(super) fn leader(&self) -> Result<ArtifactLocation, Error> {
         let leader = self.groups.get(GroupId::Meta).and_then(|g| g.leadership().borrow().leader);
         leader.map(|node| self.place_of(node)).ok_or(Error::NoLeader { group: GroupId::Meta })
     }
@@ -115,10 +116,10 @@ impl Artifacts {
     /// The same for one artifact, by the current state. `place` must lead the meta group.
     pub(super) async fn is_referenced(
         &self,
-        place: Place,
+        place: ArtifactLocation,
         artifact: Digest,
     ) -> Result<bool, Error> {
-        if let Place::Peer(node) = place {
+        if let ArtifactLocation::Peer(node) = place {
             return Ok(self.ask(node, request(Action::Check, artifact)).await?.is_referenced);
         }
         let group = GroupId::Meta;
@@ -130,10 +131,10 @@ impl Artifacts {
     /// Begins the grace time of an artifact anew, and lists its files. A node keeps the listed files at least that long.
     pub(super) async fn keep(
         &self,
-        place: Place,
+        place: ArtifactLocation,
         artifact: Digest,
     ) -> Result<BTreeSet<File>, Error> {
-        if let Place::Peer(node) = place {
+        if let ArtifactLocation::Peer(node) = place {
             let files = self.ask(node, request(Action::Keep, artifact)).await?.files;
             return Ok(files.iter().filter_map(|name| name.parse().ok()).collect());
         }
@@ -144,11 +145,11 @@ impl Artifacts {
     /// A checked copy. `None`: the place has none, or had a damaged one.
     pub(super) async fn get(
         &self,
-        place: Place,
+        place: ArtifactLocation,
         artifact: Digest,
         file: File,
     ) -> Result<Option<Bytes>, Error> {
-        if let Place::Peer(node) = place {
+        if let ArtifactLocation::Peer(node) = place {
             let get = ArtifactRequest { file: file.to_string(), ..request(Action::Get, artifact) };
             let Some(bytes) = self.ask(node, get).await?.data else { return Ok(None) };
             return Ok(self.is_intact(artifact, file, &bytes).await?.then_some(bytes));
@@ -169,19 +170,19 @@ impl Artifacts {
     /// Success: the file is durable at that place.
     pub(super) async fn put(
         &self,
-        place: Place,
+        place: ArtifactLocation,
         artifact: Digest,
         file: File,
         data: Bytes,
     ) -> Result<(), Error> {
         match place {
-            Place::Peer(node) => {
+            ArtifactLocation::Peer(node) => {
                 let file = file.to_string();
                 let put = ArtifactRequest { file, data, ..request(Action::Put, artifact) };
                 return self.ask(node, put).await.map(drop);
             }
-            Place::Here => self.check_room()?,
-            Place::Bucket => {}
+            ArtifactLocation::Here => self.check_room()?,
+            ArtifactLocation::Bucket => {}
         }
         self.touch(artifact).await;
         let store = self.store(place)?;
@@ -225,7 +226,7 @@ impl Artifacts {
         request: ArtifactRequest,
         response: &mut ArtifactResponse,
     ) -> Result<(), Error> {
-        let (here, artifact) = (Place::Here, request.artifact.parse()?);
+        let (here, artifact) = (ArtifactLocation::Here, request.artifact.parse()?);
         match request.action() {
             Action::Keep => {
                 let files = self.keep(here, artifact).await?;

@@ -15,7 +15,7 @@ use tracing::debug;
 
 use super::digest::{Digest, File};
 use super::manifest::Manifest;
-use super::places::{CALL_TIMEOUT, Place};
+use super::places::{ArtifactLocation, CALL_TIMEOUT};
 use super::{Artifacts, BLOCK_BYTES, PART_BYTES, unavailable};
 use crate::error::Error;
 use crate::metrics;
@@ -98,8 +98,9 @@ impl Artifacts {
     pub(super) async fn fetch(&self, artifact: Digest, file: File) -> Result<Bytes, Error> {
         let _permit = acquire(&self.fetches).await?;
         let (bytes, place) = self.find(artifact, file).await?;
-        if place != Place::Here
-            && let Err(error) = self.put(Place::Here, artifact, file, bytes.clone()).await
+        if place != ArtifactLocation::Here
+            && let Err(error) =
+                self.put(ArtifactLocation::Here, artifact, file, bytes.clone()).await
         {
             debug!(%artifact, %file, %error, "a fetched file is not kept");
         }
@@ -107,21 +108,25 @@ impl Artifacts {
     }
 
     /// Tries this node, the bucket, then the peers. The error is that of the first place that has failed.
-    pub(super) async fn find(&self, artifact: Digest, file: File) -> Result<(Bytes, Place), Error> {
-        let mut places = vec![Place::Here];
-        places.extend(self.settings.bucket.as_ref().map(|_| Place::Bucket));
+    pub(super) async fn find(
+        &self,
+        artifact: Digest,
+        file: File,
+    ) -> Result<(Bytes, ArtifactLocation), Error> {
+        let mut places = vec![ArtifactLocation::Here];
+        places.extend(self.settings.bucket.as_ref().map(|_| ArtifactLocation::Bucket));
         // Each node begins with its successor, so that not all ask the same one.
         let meta = self.meta()?;
         let (before, after): (Vec<_>, Vec<_>) =
             meta.members.keys().copied().partition(|node| *node <= self.node);
         let peers = after.into_iter().chain(before).filter(|node| *node != self.node);
-        places.extend(peers.map(Place::Peer));
+        places.extend(peers.map(ArtifactLocation::Peer));
 
         let mut failure = None;
         for place in places {
             match self.get(place, artifact, file).await {
                 Ok(Some(bytes)) => {
-                    if place != Place::Here {
+                    if place != ArtifactLocation::Here {
                         metrics::artifact_fetched(bytes.len());
                     }
                     return Ok((bytes, place));

@@ -13,7 +13,7 @@ use tracing::{debug, info, warn};
 
 use super::Artifacts;
 use super::digest::{Digest, File};
-use super::places::Place;
+use super::places::ArtifactLocation;
 use crate::error::Error;
 use crate::metrics;
 
@@ -71,7 +71,7 @@ impl Artifacts {
     pub(crate) async fn scrub(&self) {
         for artifact in self.referenced() {
             for file in self.folder().files(artifact).await.unwrap_or_default() {
-                if let Err(error) = self.get(Place::Here, artifact, file).await {
+                if let Err(error) = self.get(ArtifactLocation::Here, artifact, file).await {
                     warn!(%artifact, %file, %error, "a file of an artifact cannot be read");
                 }
                 sleep(SCRUB_PAUSE).await;
@@ -127,7 +127,7 @@ impl Artifacts {
             match self.find(artifact, *file).await {
                 Ok((bytes, _)) => {
                     self.peers.snapshot_rate_limit().wait_for(bytes.len()).await;
-                    self.put(Place::Here, artifact, *file, bytes).await?;
+                    self.put(ArtifactLocation::Here, artifact, *file, bytes).await?;
                 }
                 // The other parts are still worth a copy: the node that has this one may come back.
                 Err(error) => result = result.and(Err(error)),
@@ -144,11 +144,11 @@ impl Artifacts {
         if cached.is_empty() {
             return Ok(());
         }
-        let stored = self.store(Place::Bucket)?.files(artifact).await?;
+        let stored = self.store(ArtifactLocation::Bucket)?.files(artifact).await?;
         for file in cached.difference(&stored).copied() {
-            if let Some(bytes) = self.get(Place::Here, artifact, file).await? {
+            if let Some(bytes) = self.get(ArtifactLocation::Here, artifact, file).await? {
                 self.peers.snapshot_rate_limit().wait_for(bytes.len()).await;
-                self.put(Place::Bucket, artifact, file, bytes).await?;
+                self.put(ArtifactLocation::Bucket, artifact, file, bytes).await?;
             }
         }
         if self.opened.is_over(artifact) {
@@ -169,24 +169,28 @@ impl Artifacts {
         if term != leading.map(|(term, _)| term) {
             *leading = term.map(|term| (term, Instant::now()));
         }
-        self.collect_in(Place::Here).await?;
+        self.collect_in(ArtifactLocation::Here).await?;
         // An upload may have told only the former leader that it needs its files.
         let knows_uploads =
             leading.is_some_and(|(_, since)| since.elapsed() >= self.settings.grace);
         if self.settings.bucket.is_some() && knows_uploads {
-            self.collect_in(Place::Bucket).await?;
+            self.collect_in(ArtifactLocation::Bucket).await?;
         }
         Ok(())
     }
 
-    async fn collect_in(&self, place: Place) -> Result<(), Error> {
+    async fn collect_in(&self, place: ArtifactLocation) -> Result<(), Error> {
         let store = self.store(place)?;
         for artifact in store.artifacts().await? {
             if !self.needed.is_over(artifact) {
                 continue;
             }
             // For the bucket, the check also proves that this node still leads.
-            let leader = if place == Place::Bucket { Place::Here } else { self.leader()? };
+            let leader = if place == ArtifactLocation::Bucket {
+                ArtifactLocation::Here
+            } else {
+                self.leader()?
+            };
             if self.is_referenced(leader, artifact).await? {
                 continue;
             }

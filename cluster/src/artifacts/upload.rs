@@ -15,7 +15,7 @@ use futures::stream::{self, StreamExt as _};
 
 use super::digest::{Digest, File};
 use super::manifest::{Builder, Manifest};
-use super::places::Place;
+use super::places::ArtifactLocation;
 use super::{ARTIFACT_BYTES_MAX, Artifacts, PART_BYTES, invalid, unavailable};
 use crate::error::Error;
 
@@ -25,11 +25,11 @@ const READ_AHEAD: usize = 2;
 
 /// The files of one artifact at each place whose copies count as durable.
 struct Survey {
-    places: Vec<(Place, BTreeSet<File>)>,
+    places: Vec<(ArtifactLocation, BTreeSet<File>)>,
 }
 
 impl Survey {
-    fn holders(&self, file: File) -> Vec<Place> {
+    fn holders(&self, file: File) -> Vec<ArtifactLocation> {
         let holders = self.places.iter().filter(|(_, files)| files.contains(&file));
         holders.map(|(place, _)| *place).collect()
     }
@@ -147,7 +147,12 @@ impl Artifacts {
         }
         // The leader removes artifacts from the bucket, so its answer is required.
         self.keep(self.leader()?, artifact).await?;
-        Ok(Survey { places: vec![(Place::Bucket, self.keep(Place::Bucket, artifact).await?)] })
+        Ok(Survey {
+            places: vec![(
+                ArtifactLocation::Bucket,
+                self.keep(ArtifactLocation::Bucket, artifact).await?,
+            )],
+        })
     }
 
     /// Writes a file to as many further places as it needs. If one fails, the next takes its turn.
@@ -156,7 +161,7 @@ impl Artifacts {
         artifact: Digest,
         file: File,
         bytes: Bytes,
-        holders: &[Place],
+        holders: &[ArtifactLocation],
     ) -> Result<(), Error> {
         let (copies, mut places) = self.targets()?;
         places.retain(|place| !holders.contains(place));
@@ -181,9 +186,9 @@ impl Artifacts {
     }
 
     /// How many copies an upload needs, and the places for them, best first. There are at least as many places as copies.
-    fn targets(&self) -> Result<(usize, Vec<Place>), Error> {
+    fn targets(&self) -> Result<(usize, Vec<ArtifactLocation>), Error> {
         if self.settings.bucket.is_some() {
-            return Ok((1, vec![Place::Bucket]));
+            return Ok((1, vec![ArtifactLocation::Bucket]));
         }
         let meta = self.meta()?;
         let zone = |node: NodeId| meta.members.get(&node).map(|member| &member.zone);

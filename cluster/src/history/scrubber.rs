@@ -33,7 +33,7 @@ const DAMAGED_RECORD: &str =
     "it has read a damaged record: check the disk, and run drover history scrub";
 
 /// The number of a table, and a key in it.
-type Place = (u8, Vec<u8>);
+type TableKey = (u8, Vec<u8>);
 
 #[derive(Debug, Clone, Default, Encode, Decode)]
 struct ScrubberState {
@@ -48,10 +48,10 @@ struct ScrubberState {
     file: Option<FileName>,
     /// The next record.
     #[n(3)]
-    place: Place,
+    place: TableKey,
     /// Where a read of a table has failed.
     #[n(4)]
-    damaged: Option<Place>,
+    damaged: Option<TableKey>,
 }
 
 impl ScrubberState {
@@ -84,7 +84,7 @@ impl History {
             let (mut state, now) = (ScrubberState::load(&*self.storage), self.clock.now());
             let is_due = state.scrubbed.is_none_or(|at| at.get().abs_diff(now.get()) >= EVERY_MS);
             if is_asked || is_due && state.began.is_none() {
-                (state.began, state.file, state.place) = (Some(now), None, Place::default());
+                (state.began, state.file, state.place) = (Some(now), None, TableKey::default());
             }
             // A rebuild of the replica has ended it.
             let is_mended =
@@ -181,7 +181,7 @@ impl History {
 }
 
 /// Reads some records. Returns the place after them, and their cost in bytes.
-fn read(storage: &dyn Storage, (table, key): &Place) -> Result<(Place, u64), Error> {
+fn read(storage: &dyn Storage, (table, key): &TableKey) -> Result<(TableKey, u64), Error> {
     let range = key.clone()..keys::store_id();
     let found =
         storage.scan(Table::ALL[usize::from(*table)], range, Order::Ascending, RECORDS_AT_ONCE)?;
@@ -191,7 +191,7 @@ fn read(storage: &dyn Storage, (table, key): &Place) -> Result<(Place, u64), Err
     Ok((last.map_or((table + 1, Vec::new()), |(key, _)| (*table, [key, &[0][..]].concat())), bytes))
 }
 
-fn advice((table, _): &Place) -> String {
+fn advice((table, _): &TableKey) -> String {
     let table = Table::ALL[usize::from(*table)];
     format!(
         "its table {table:?} is damaged: check the disk, then replace the node or restore a backup"

@@ -20,7 +20,7 @@ use crate::reads::readings::{MeasuredOffsets, NewestReadings, ReadMeasured, Read
 const BUCKETS_MAX: u64 = 10_000;
 
 /// A place among the readings of one name: a time, and the offset of a message with a reading of that time.
-pub type Place = (LogTime, Offset);
+pub type ReadingPosition = (LogTime, Offset);
 
 /// The buckets of a chart.
 #[derive(Debug, Clone, PartialEq)]
@@ -46,9 +46,9 @@ impl Cluster {
         device: &DeviceId,
         name: &str,
         times: Range<LogTime>,
-        after: Option<Place>,
+        after: Option<ReadingPosition>,
         limit: u32,
-    ) -> Result<(Vec<Reading>, Option<Place>), Error> {
+    ) -> Result<(Vec<Reading>, Option<ReadingPosition>), Error> {
         check_name(name)?;
         let limit = check_limit(limit)?;
         let (name, grid) = (name.to_owned(), None);

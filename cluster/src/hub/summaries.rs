@@ -5,7 +5,7 @@ use drover_core::ids::ShardId;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::summaries::SummaryWithin;
-pub use crate::reads::summaries::{Entry, Place, ReadSummary, Summary, SummaryPage};
+pub use crate::reads::summaries::{Entry, ReadSummary, Summary, SummaryCursor, SummaryPage};
 
 impl Cluster {
     /// One page of a shard. It may be empty although others follow. Linearizable.

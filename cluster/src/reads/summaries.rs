@@ -1,7 +1,7 @@
 //! The paged read behind SQL's tables `readings_hourly`, `latest` and `alarms`.
 //!
 //! It visits one device of a shard after the other. A page can end within a device, so the caller merges the entries of a device
-//! until [`Place::key`] has passed them.
+//! until [`SummaryCursor::key`] has passed them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -37,7 +37,7 @@ const ENTRIES_MAX: usize = 2_048;
 const DAYS_AT_ONCE: usize = 8;
 /// A step ends with the day or the message that brings its memory to this.
 const STEP_BYTES: usize = 4 << 20;
-/// As [`Place::from`]: the device is done.
+/// As [`SummaryCursor::from`]: the device is done.
 const DONE: LogTime = LogTime::new(u64::MAX);
 const EVENTS_AT_ONCE: PageLimit = PageLimit {
     messages: 512,
@@ -71,7 +71,7 @@ pub struct ReadSummary {
     pub times: Range<LogTime>,
     /// `None` for the first page.
     #[n(4)]
-    pub place: Option<Place>,
+    pub place: Option<SummaryCursor>,
 }
 
 /// The same for the devices of a scope. A page without entries may end at a device outside it, and no other page does.
@@ -85,7 +85,7 @@ pub(crate) struct SummaryWithin {
 
 /// The next step of a read.
 #[derive(Debug, Clone, Encode, Decode)]
-pub struct Place {
+pub struct SummaryCursor {
     #[n(0)]
     device: DeviceId,
     /// Earlier times are done.
@@ -142,10 +142,10 @@ pub struct SummaryPage {
     pub entries: Vec<(DeviceId, Entry)>,
     /// `None` after the last page.
     #[n(1)]
-    pub next: Option<Place>,
+    pub next: Option<SummaryCursor>,
 }
 
-impl Place {
+impl SummaryCursor {
     fn start(device: DeviceId) -> Self {
         Self { device, from: LogTime::default(), after: None, unrolled: None }
     }
@@ -188,7 +188,7 @@ impl Read for SummaryWithin {
         if let Some(((last, _), next)) = page.entries.last().zip(page.next.as_mut())
             && !state::is_covered(view.store, view.shard, &self.scope, &next.device)?
         {
-            *next = Place { from: DONE, ..Place::start(last.clone()) };
+            *next = SummaryCursor { from: DONE, ..SummaryCursor::start(last.clone()) };
         }
         Ok(page)
     }
@@ -219,14 +219,14 @@ pub(super) fn hours_from(view: &ShardView<'_>) -> Result<LogTime, Error> {
 }
 
 /// The entries of one step, and the next step of the same device.
-type Step = (Vec<Entry>, Option<Place>);
+type Step = (Vec<Entry>, Option<SummaryCursor>);
 
 impl ReadSummary {
     fn page(&self, view: &ShardView<'_>, scope: Option<&Scope>) -> Result<SummaryPage, Error> {
         let (until, mut weight, mut entries) = (Instant::now() + TIME_MAX, 0, Vec::new());
         let mut next = match &self.place {
             Some(place) => Some(place.clone()),
-            None => self.next_device(view, None)?.map(Place::start),
+            None => self.next_device(view, None)?.map(SummaryCursor::start),
         };
         while let Some(place) = next.take() {
             let device = place.device.clone();
@@ -238,7 +238,7 @@ impl ReadSummary {
             entries.extend(found.into_iter().map(|entry| (device.clone(), entry)));
             next = match further {
                 Some(further) => Some(further),
-                None => self.next_device(view, Some(&device))?.map(Place::start),
+                None => self.next_device(view, Some(&device))?.map(SummaryCursor::start),
             };
             if weight >= ENTRIES_MAX || Instant::now() >= until {
                 break;
@@ -250,7 +250,7 @@ impl ReadSummary {
     fn step(
         &self,
         view: &ShardView<'_>,
-        place: Place,
+        place: SummaryCursor,
         start: HistoryCutoff,
     ) -> Result<Step, Error> {
         match (self.summary, place.unrolled) {
@@ -265,7 +265,7 @@ impl ReadSummary {
     fn step_within(
         &self,
         view: &ShardView<'_>,
-        place: Place,
+        place: SummaryCursor,
         scope: &Scope,
     ) -> Result<Step, Error> {
         let device = place.device.clone();
@@ -324,7 +324,7 @@ impl ReadSummary {
     fn rolled(
         &self,
         view: &ShardView<'_>,
-        mut place: Place,
+        mut place: SummaryCursor,
         start: HistoryCutoff,
     ) -> Result<Step, Error> {
         place.from = place.from.max(hours_from(view)?);
@@ -360,7 +360,7 @@ impl ReadSummary {
         if times.start < boundary {
             let (until, first) = (boundary.min(self.times.end), Offset::default());
             let unrolled = Unrolled { until, first, source: Source::Telemetry, truncations };
-            return Ok((Vec::new(), Some(Place { unrolled: Some(unrolled), ..place })));
+            return Ok((Vec::new(), Some(SummaryCursor { unrolled: Some(unrolled), ..place })));
         }
         // The days of a file that was given up are a step of their own, which reads the messages instead.
         if let Some(lost) = subject.given_up(&times)?.first() {
@@ -393,13 +393,13 @@ impl ReadSummary {
         }
         let entries = days.into_iter().map(|(midnight, day)| Entry::Day(midnight, day)).collect();
         let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry, truncations };
-        Ok((entries, Some(Place { unrolled: Some(unrolled), ..place })))
+        Ok((entries, Some(SummaryCursor { unrolled: Some(unrolled), ..place })))
     }
 
     fn unrolled(
         &self,
         view: &ShardView<'_>,
-        place: Place,
+        place: SummaryCursor,
         unrolled: Unrolled,
         start: HistoryCutoff,
     ) -> Result<Step, Error> {
@@ -432,15 +432,16 @@ impl ReadSummary {
         }
         let after = last.or(after);
         let next = if after.is_some() {
-            Some(Place { after, unrolled: Some(unrolled), ..place })
+            Some(SummaryCursor { after, unrolled: Some(unrolled), ..place })
         } else if source == Source::Telemetry {
-            Some(Place {
+            Some(SummaryCursor {
                 after,
                 unrolled: Some(Unrolled { source: Source::Imports, ..unrolled }),
                 ..place
             })
         } else {
-            (until < self.times.end).then(|| Place { from: until, ..Place::start(place.device) })
+            (until < self.times.end)
+                .then(|| SummaryCursor { from: until, ..SummaryCursor::start(place.device) })
         };
         Ok((entries, next))
     }
@@ -503,7 +504,7 @@ impl ReadSummary {
     fn alarms(
         &self,
         view: &ShardView<'_>,
-        place: Place,
+        place: SummaryCursor,
         start: HistoryCutoff,
     ) -> Result<Step, Error> {
         let times = self.times.start.minus_ms(AHEAD_MS_MAX)..LogTime::new(u64::MAX);
@@ -527,7 +528,7 @@ impl ReadSummary {
         if EVENTS_AT_ONCE.is_reached_by(&events) {
             return Ok((
                 entries,
-                Some(Place { after: events.last().map(|last| last.offset), ..place }),
+                Some(SummaryCursor { after: events.last().map(|last| last.offset), ..place }),
             ));
         }
         for mut alarm in rules::alarms(view.store, view.shard, &place.device)?.into_values() {

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use drover_core::audit::{
-    self, Entry, Filter, Head, Lane, Limits, Page, Pending, Place, VERSIONS_MAX, Version,
+    self, AuditPosition, Entry, Filter, Head, Lane, Limits, Page, Pending, VERSIONS_MAX, Version,
     VersionKey,
 };
 use drover_core::definitions::Kind;
@@ -33,14 +33,15 @@ fn lane_byte(lane: Lane) -> u8 {
     lane.category as u8 + if lane.is_of_users { 0x80 } else { 0 }
 }
 
-fn entry_key(shard: ShardId, lane: Lane, place: Place) -> Vec<u8> {
+fn entry_key(shard: ShardId, lane: Lane, place: AuditPosition) -> Vec<u8> {
     let [time, number] = [place.time.get(), place.number].map(u64::to_be_bytes);
     keys::with(shard, &[&[1, lane_byte(lane)], &time, &number, &place.shard.number().to_be_bytes()])
 }
 
 /// The keys of a lane from a time on.
 fn entries_since(shard: ShardId, lane: Lane, since: LogTime) -> Range<Vec<u8>> {
-    entry_key(shard, lane, Place::before(since))..keys::with(shard, &[&[1, lane_byte(lane) + 1]])
+    entry_key(shard, lane, AuditPosition::before(since))
+        ..keys::with(shard, &[&[1, lane_byte(lane) + 1]])
 }
 
 fn number_key(shard: ShardId, number: u64) -> Vec<u8> {
@@ -85,7 +86,7 @@ pub(crate) fn write_head(shard: ShardId, head: &Head) -> Write {
 
 /// The writes of a record, and of the version that came with it.
 pub(crate) fn append(entry: Entry, former: Option<&audit::Former>, writes: &mut Vec<Write>) {
-    let Place { shard, number, .. } = entry.place;
+    let AuditPosition { shard, number, .. } = entry.place;
     let stored = entry_key(shard, Lane::of(&entry.record), entry.place);
     let mut put = |key, value| writes.push(Write::Put { table: TABLE, key, value });
     put(number_key(shard, number), Bytes::copy_from_slice(&stored));
@@ -187,7 +188,7 @@ pub(crate) fn page(
     storage: &dyn Storage,
     shard: ShardId,
     filter: &Filter,
-    before: Option<Place>,
+    before: Option<AuditPosition>,
     limit: usize,
 ) -> Result<Page, Error> {
     let at_once = if filter.searches() { AT_ONCE } else { ScanLimit { records: limit, ..AT_ONCE } };

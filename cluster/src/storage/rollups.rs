@@ -40,7 +40,7 @@ const BOUNDARIES: u8 = 0x12;
 const EXPIRED: u8 = 0x14;
 
 /// The number of a day since 1970, and a generation of the device.
-type Place = (u32, u64);
+type DayKey = (u32, u64);
 
 /// The rollups of one day.
 #[derive(Debug)]
@@ -74,12 +74,12 @@ pub(super) fn midnight(day: u32) -> LogTime {
     LogTime::new(u64::from(day) * DAY_MS)
 }
 
-fn key(device: &DeviceId, (day, generation): Place) -> Vec<u8> {
+fn key(device: &DeviceId, (day, generation): DayKey) -> Vec<u8> {
     [device.as_str().as_bytes(), &[0], &day.to_be_bytes(), &generation.to_be_bytes()].concat()
 }
 
 /// The device and the place in a key.
-fn parts_of(key: &[u8]) -> (&[u8], Place) {
+fn parts_of(key: &[u8]) -> (&[u8], DayKey) {
     let (rest, generation) = key.split_last_chunk().unwrap_or((key, &[0; 8]));
     let (rest, [_, day @ ..]) = rest.split_last_chunk().unwrap_or((rest, &[0; 5]));
     (rest, (u32::from_be_bytes(*day), u64::from_be_bytes(*generation)))
@@ -243,8 +243,8 @@ impl Reader<'_> {
         files: &[Rollups],
         days: &mut Range<u32>,
         order: Order,
-    ) -> Result<BTreeMap<Place, Day>, Error> {
-        let (mut all, mut bytes) = (BTreeMap::<Place, Day>::new(), 0_usize);
+    ) -> Result<BTreeMap<DayKey, Day>, Error> {
+        let (mut all, mut bytes) = (BTreeMap::<DayKey, Day>::new(), 0_usize);
         for record in files {
             let overlaps = record.first_day < days.end && days.start <= record.last_day;
             if !overlaps || record.erased.iter().any(|erased| erased == self.device.as_str()) {
@@ -544,10 +544,10 @@ pub(super) struct Roller<'a> {
     /// Where the past of that device begins. It is read only for a postdated sample.
     start: Option<(GenerationId, HistoryCutoff)>,
     /// Days of that device.
-    open: BTreeMap<Place, (OpenDay, EarlierNames)>,
+    open: BTreeMap<DayKey, (OpenDay, EarlierNames)>,
     open_bytes: usize,
     /// Where `done` has parts of that device's days.
-    closed: BTreeSet<(Place, usize)>,
+    closed: BTreeSet<(DayKey, usize)>,
     done: Vec<Pair>,
     /// How many bytes `done` may still grow. `None`: it has grown too large.
     room: Option<usize>,
@@ -641,7 +641,7 @@ impl<'a> Roller<'a> {
         }
     }
 
-    fn open_day(&self, device: &DeviceId, place: Place) -> (OpenDay, EarlierNames) {
+    fn open_day(&self, device: &DeviceId, place: DayKey) -> (OpenDay, EarlierNames) {
         let reader = Reader { storage: self.storage, shard: self.shard, device };
         let mut days = place.0..place.0 + 1;
         let (mut known, earlier) = match reader.days(&self.earlier, &mut days, Order::Ascending) {

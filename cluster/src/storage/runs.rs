@@ -28,11 +28,11 @@ const RECORD_RUNS_MAX: usize = 64;
 const RECORDS_AT_ONCE: usize = 256;
 
 /// The stamp and the first offset of a run. The index is sorted by it.
-pub(crate) type Place = (LogTime, Offset);
+pub(crate) type RunKey = (LogTime, Offset);
 
-pub(crate) const LAST_PLACE: Place = (LogTime::new(u64::MAX), Offset::new(u64::MAX));
+pub(crate) const LAST_PLACE: RunKey = (LogTime::new(u64::MAX), Offset::new(u64::MAX));
 
-pub(crate) fn place(run: &HistoryRun) -> Place {
+pub(crate) fn place(run: &HistoryRun) -> RunKey {
     (LogTime::new(run.at_ms), Offset::new(run.first))
 }
 
@@ -418,7 +418,7 @@ pub(crate) struct Listing<'a> {
     stream: &'a Stream,
     device: &'a str,
     shelf: Shelf,
-    left: Range<Place>,
+    left: Range<RunKey>,
     from: Offset,
 }
 
@@ -477,7 +477,7 @@ impl<'a> Listing<'a> {
         let listed = stream.sealed.until.max(self.from).get()..from.get();
         let mut found = BTreeMap::new();
         if needed > 0 && !listed.is_empty() {
-            let key = |bound: Place| keys::history(shard, device, shelf, bound);
+            let key = |bound: RunKey| keys::history(shard, device, shelf, bound);
             walk(storage, key(left.start)..key(LAST_PLACE), order, |_, mut runs| {
                 runs.retain(|run| listed.contains(&run.first));
                 let is_beyond = runs.last().is_some_and(|run| place(run) >= left.end);
@@ -511,7 +511,7 @@ impl<'a> Listing<'a> {
     }
 
     /// Whether unread chunks may have runs at these places. Without a regression, their unsealed neighbours bound their stamps.
-    fn may_overlap(&self, unread: &Range<Offset>, searched: &Range<Place>) -> bool {
+    fn may_overlap(&self, unread: &Range<Offset>, searched: &Range<RunKey>) -> bool {
         let unsealed = self.stream.sealed.until.get()..self.stream.next.get();
         let stamp = |found: Result<Option<record::Chunk>, Error>| {
             let chunk = found.ok().flatten()?;

@@ -27,7 +27,7 @@ use crate::storage::simulated::FileEvent;
 use crate::storage::state;
 use crate::wire::message::Content;
 use crate::wire::record;
-use crate::wire::subscription::{CHECKPOINT, Checkpoint, Place};
+use crate::wire::subscription::{CHECKPOINT, Checkpoint, StreamPosition};
 
 const SECOND: Duration = Duration::from_secs(1);
 const WARM_UP_SECONDS: u32 = 3;
@@ -281,7 +281,7 @@ async fn a_contact_and_a_persistent_session_add_few_writes_to_one_message_a_seco
     let saving = Box::pin(async {
         for round in 1..=COUNTED_SECONDS / 10 {
             sleep(SECOND * 10).await;
-            let place = Place::of(Offset::new(u64::from(round)));
+            let place = StreamPosition::of(Offset::new(u64::from(round)));
             let positions = ShardCount::DEFAULT.shards().map(|shard| (shard, place)).collect();
             let checkpoint = record::encode(&Checkpoint { positions, open: Vec::new() });
             Box::pin(session.save_lazily(CHECKPOINT, checkpoint)).await.expect("saved");

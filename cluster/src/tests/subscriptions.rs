@@ -16,7 +16,7 @@ use crate::storage::shared_subscriptions;
 use crate::wire::record;
 use crate::wire::request::{Failure, decode_response};
 use crate::wire::selection::{Dispatched, MemberPoll, Selection};
-use crate::wire::subscription::{self, CHECKPOINT, FILTER, Options, Place, SavedFilter};
+use crate::wire::subscription::{self, CHECKPOINT, FILTER, Options, SavedFilter, StreamPosition};
 
 /// Much shorter than the time for which a leader holds the commit index back.
 const PROMPT: Duration = Duration::from_millis(20);
@@ -116,7 +116,7 @@ async fn a_new_member_gets_the_backlog_as_long_as_a_session_has_the_subscription
     let new = MemberPoll { group, ..joining("new") };
     let filter = SavedFilter {
         options: Options { qos: 1, ..Options::default() },
-        starts: vec![(home, Place::default())],
+        starts: vec![(home, StreamPosition::default())],
         replays: Vec::new(),
         selection: Some(old.selection.clone()),
     };

@@ -23,9 +23,9 @@ pub const SHARE: &str = "$share/";
 /// A position in a stream. An offset has two, because its item can appear under its own topic and under one of the hub's.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(transparent)]
-pub struct Place(#[n(0)] u64);
+pub struct StreamPosition(#[n(0)] u64);
 
-impl Place {
+impl StreamPosition {
     /// After all others.
     pub const END: Self = Self(u64::MAX);
 
@@ -65,7 +65,7 @@ pub struct SavedFilter {
     pub options: Options,
     /// Where the subscription began, in each shard that it reads.
     #[n(1)]
-    pub starts: Vec<(ShardId, Place)>,
+    pub starts: Vec<(ShardId, StreamPosition)>,
     #[n(2)]
     pub replays: Vec<(ShardId, Replay)>,
     /// The items that wait for it. `None`: at QoS 0, none do.
@@ -78,7 +78,7 @@ pub struct SavedFilter {
 pub struct Replay {
     /// They are those from before this place, and are sent when the session reaches it.
     #[n(0)]
-    pub at: Place,
+    pub at: StreamPosition,
     /// The topic of the last one that was sent.
     #[n(1)]
     pub after: Option<String>,
@@ -88,7 +88,7 @@ pub struct Replay {
 pub struct Checkpoint {
     /// Everything before these places was delivered, or is open.
     #[n(0)]
-    pub positions: Vec<(ShardId, Place)>,
+    pub positions: Vec<(ShardId, StreamPosition)>,
     /// In the order in which they were sent.
     #[n(1)]
     pub open: Vec<OpenDelivery>,
@@ -120,7 +120,7 @@ pub struct Address {
     #[n(0)]
     pub shard: ShardId,
     #[n(1)]
-    pub place: Place,
+    pub place: StreamPosition,
     /// The topic, if it was sent as a retained message. Such a message outlives its place in the stream.
     #[n(2)]
     pub retained: Option<String>,
@@ -154,7 +154,7 @@ pub fn checkpoint(entries: &[(Box<str>, Bytes)]) -> Checkpoint {
 pub fn positions(
     entries: &[(Box<str>, Bytes)],
     counts: impl Fn(&str) -> bool,
-) -> BTreeMap<ShardId, Place> {
+) -> BTreeMap<ShardId, StreamPosition> {
     let mut positions = BTreeMap::new();
     let waiting = filters(entries).filter(|(text, saved)| saved.options.qos > 0 && counts(text));
     for (shard, start) in waiting.flat_map(|(_, saved)| saved.starts) {
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn a_session_continues_at_its_checkpoint_but_not_before_its_first_filter_with_qos() {
-        let at = |offset| vec![(ShardId::FIRST, Place::of(Offset::new(offset)))];
+        let at = |offset| vec![(ShardId::FIRST, StreamPosition::of(Offset::new(offset)))];
         let filter = |key: &str, qos, start| {
             let options = Options { qos, ..Options::default() };
             (

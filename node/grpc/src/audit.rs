@@ -4,7 +4,7 @@ use drover_base::device_json::Keys;
 use drover_base::document_diff::unified;
 use drover_cluster::features::audit::ReadAudit;
 use drover_core::access::Permission;
-use drover_core::audit::{Category, Entry, Filter, Place, Version};
+use drover_core::audit::{AuditPosition, Category, Entry, Filter, Version};
 use drover_core::definitions::{DeletedRoute, Kind, secrets};
 use drover_core::document::{Object, Value};
 use drover_core::ids::{LogTime, ShardCount, ShardId};
@@ -33,7 +33,7 @@ impl Audit for Service {
     async fn list_audit(&self, request: Request<ListAuditRequest>) -> Reply<ListAuditResponse> {
         let read = read(request.into_inner(), shard_count(&self.cluster)?).map_err(status::of)?;
         let page = self.cluster.audit_log(read).await.map_err(status::of)?;
-        let token = |Place { time, number, shard }| format!("{time}-{shard}-{number}");
+        let token = |AuditPosition { time, number, shard }| format!("{time}-{shard}-{number}");
         Ok(Response::new(ListAuditResponse {
             records: page.entries.into_iter().map(record).collect(),
             next_page_token: page.next.map(token).unwrap_or_default(),
@@ -179,7 +179,7 @@ fn read(request: ListAuditRequest, shards: ShardCount) -> Result<ReadAudit, Inva
     let categories = request.categories.iter().map(category).collect::<Result<_, _>>()?;
     let since = optional_time("from", from)?.unwrap_or_default();
     let before = if page_token.is_empty() {
-        optional_time("until", until)?.map(Place::before)
+        optional_time("until", until)?.map(AuditPosition::before)
     } else {
         let wrong = || Invalid::new("page_token", "use the token of the previous page");
         Some(place(&page_token, shards).ok_or_else(wrong)?)
@@ -189,11 +189,15 @@ fn read(request: ListAuditRequest, shards: ShardCount) -> Result<ReadAudit, Inva
     Ok(ReadAudit { filter, before, limit: page_size(request.page_size)?, is_first })
 }
 
-fn place(token: &str, shards: ShardCount) -> Option<Place> {
+fn place(token: &str, shards: ShardCount) -> Option<AuditPosition> {
     let (time, rest) = token.split_once('-')?;
     let (shard, number) = rest.split_once('-')?;
     let shard = ShardId::new(shard.parse().ok()?, shards)?;
-    Some(Place { time: LogTime::new(time.parse().ok()?), number: number.parse().ok()?, shard })
+    Some(AuditPosition {
+        time: LogTime::new(time.parse().ok()?),
+        number: number.parse().ok()?,
+        shard,
+    })
 }
 
 fn record(Entry { place, record, .. }: Entry) -> AuditRecord {

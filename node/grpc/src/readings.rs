@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use drover_cluster::hub::readings::{Place, Summary};
+use drover_cluster::hub::readings::{ReadingPosition, Summary};
 use drover_core::document::Value;
 use drover_core::ids::{LogTime, Offset};
 use drover_core::json::render_value;
@@ -148,7 +148,7 @@ pub(super) fn clock(clock: readings::Clock) -> DeviceClock {
     DeviceClock { source: clock.source.name().to_owned(), offset_ms: clock.claimed.map(offset) }
 }
 
-fn place(token: &str) -> Result<Option<Place>, Invalid> {
+fn place(token: &str) -> Result<Option<ReadingPosition>, Invalid> {
     let place = || {
         let (time, offset) = token.split_once('.')?;
         Some((LogTime::new(time.parse().ok()?), Offset::new(offset.parse().ok()?)))

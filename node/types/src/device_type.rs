@@ -24,7 +24,7 @@ use crate::push_target::PushTarget;
 use crate::rows::{
     DownRow, Expects, Target, UpRow, all_parsed, all_read, check_count, parsed, within,
 };
-use crate::template::{DEVICE, DEVICE_PARTS, Place, Template};
+use crate::template::{DEVICE, DEVICE_PARTS, IdLevels, Template};
 
 /// Each message is compared with the `up` rows one by one.
 const ROWS_MAX: usize = 256;
@@ -117,7 +117,7 @@ impl Type {
     fn check(&self) -> Result<(), Violation> {
         for (index, template) in self.own.iter().enumerate() {
             let problem = match (template.root(), template.place(), &self.owner) {
-                (None, Some(Place::Whole(0)), None)
+                (None, Some(IdLevels::Whole(0)), None)
                 | (Some(_), Some(_), None)
                 | (Some(_), None, Some(_)) => continue,
                 (_, Some(_), Some(_)) => "with an owner, topics contain no {device}",

@@ -12,7 +12,7 @@ use drover_core::document::Violation;
 use drover_core::ids::DeviceId;
 
 use crate::device_type::Type;
-use crate::template::Place;
+use crate::template::IdLevels;
 
 /// The topics of Azure's dialect.
 const AZURE: &str = "$iothub";
@@ -33,7 +33,7 @@ struct Root {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Owner {
-    At(Place),
+    At(IdLevels),
     Only(DeviceId),
 }
 

@@ -21,7 +21,7 @@ pub struct Template {
     levels: Vec<Level>,
     /// The template with `+` for each placeholder.
     filter: String,
-    place: Option<Place>,
+    place: Option<IdLevels>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,7 @@ enum Level {
 
 /// The levels of a topic that spell the id of a device, counted from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum IdLevels {
     Whole(usize),
     Parts(usize, usize),
 }
@@ -44,7 +44,7 @@ pub(crate) enum Place {
 #[derive(Debug, Clone, Default)]
 pub struct Captures<'a>(Vec<(&'a str, &'a str)>);
 
-impl Place {
+impl IdLevels {
     /// The id in a topic or a filter. `None`: one of its levels is missing, or is a wildcard.
     pub(crate) fn id(self, topic: &str) -> Option<Cow<'_, str>> {
         let level = |index| topic.split('/').nth(index).filter(|it| !matches!(*it, "+" | "#"));
@@ -133,8 +133,8 @@ impl Template {
         };
         template.place = match (position(DEVICE), DEVICE_PARTS.map(position)) {
             (None, [None, None]) => None,
-            (Some(index), [None, None]) => Some(Place::Whole(index)),
-            (None, [Some(first), Some(second)]) => Some(Place::Parts(first, second)),
+            (Some(index), [None, None]) => Some(IdLevels::Whole(index)),
+            (None, [Some(first), Some(second)]) => Some(IdLevels::Parts(first, second)),
             _ => return Err("use either {device}, or both {device:1} and {device:2}".to_owned()),
         };
         Ok(template)
@@ -211,7 +211,7 @@ impl Template {
         &self.filter
     }
 
-    pub(crate) fn place(&self) -> Option<Place> {
+    pub(crate) fn place(&self) -> Option<IdLevels> {
         self.place
     }
 

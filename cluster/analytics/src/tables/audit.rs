@@ -10,7 +10,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use drover_cluster::features::audit::ReadAudit;
 use drover_cluster::wire::record;
-use drover_core::audit::{Entry, Filter, Page, Place};
+use drover_core::audit::{AuditPosition, Entry, Filter, Page};
 use drover_core::ids::ShardId;
 use drover_proto::engine::SummaryRead;
 use futures::stream;
@@ -56,7 +56,7 @@ pub(super) struct Part {
 impl Part {
     pub(super) fn new(store: Store, shard: ShardId, columns: Vec<Column>, bounds: &Bounds) -> Self {
         let filter = Filter { since: bounds.times.start, ..Filter::default() };
-        let before = Some(Place::before(bounds.times.end));
+        let before = Some(AuditPosition::before(bounds.times.end));
         let first = ReadAudit { filter, before, limit: PAGE, is_first: true };
         Self { store, shard, first, schema: schema(&columns), columns }
     }

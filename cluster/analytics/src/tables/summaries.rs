@@ -6,7 +6,7 @@ use std::ops::Range;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::error::Result;
 use datafusion::execution::memory_pool::MemoryReservation;
-use drover_cluster::hub::summaries::{Entry, Place, ReadSummary, Summary, SummaryPage};
+use drover_cluster::hub::summaries::{Entry, ReadSummary, Summary, SummaryCursor, SummaryPage};
 use drover_cluster::wire::record;
 use drover_core::alarm::{Alarm, Grouping, Note};
 use drover_core::document::Value;
@@ -178,8 +178,10 @@ impl Reading {
                 self.merge(device, entry)?;
             }
         }
-        let passed =
-            next.as_ref().map(Place::key).map(|(device, from)| (device, from, String::new()));
+        let passed = next
+            .as_ref()
+            .map(SummaryCursor::key)
+            .map(|(device, from)| (device, from, String::new()));
         let open = passed.map(|passed| self.open.split_off(&passed)).unwrap_or_default();
         let complete = std::mem::replace(&mut self.open, open);
         self.complete.extend(complete.into_iter().map(|((device, ..), entry)| (device, entry)));

@@ -66,7 +66,7 @@ pub struct Former {
 
 /// Identifies a record, and orders the records of all shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct Place {
+pub struct AuditPosition {
     #[n(0)]
     pub time: LogTime,
     /// Counts the records of the shard from 1.
@@ -76,7 +76,7 @@ pub struct Place {
     pub shard: ShardId,
 }
 
-impl Place {
+impl AuditPosition {
     /// Comes before all records of this time.
     pub fn before(time: LogTime) -> Self {
         Self { time, number: 0, shard: ShardId::FIRST }
@@ -92,7 +92,7 @@ impl Place {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Entry {
     #[n(0)]
-    pub place: Place,
+    pub place: AuditPosition,
     /// The bytes that its lane had received before it.
     #[n(1)]
     pub position: u64,
@@ -182,7 +182,7 @@ impl Head {
         };
         let received = all.entry(record.category).or_default();
         let position = std::mem::replace(received, *received + weight(record));
-        let place = Place { time: *time, number: self.last, shard };
+        let place = AuditPosition { time: *time, number: self.last, shard };
         Some(Entry { place, position, record: record.clone() })
     }
 }

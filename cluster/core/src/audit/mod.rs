@@ -13,7 +13,8 @@ mod tally;
 pub use allowance::Allowance;
 pub use describe::Audited;
 pub use log::{
-    Entry, Former, Head, Lane, Limits, Pending, Place, VERSIONS_MAX, Version, VersionKey, surplus,
+    AuditPosition, Entry, Former, Head, Lane, Limits, Pending, VERSIONS_MAX, Version, VersionKey,
+    surplus,
 };
 pub use page::{Filter, Page};
 pub use record::{Actor, ActorKind, Category, Protocol, Record};

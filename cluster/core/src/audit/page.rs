@@ -3,7 +3,7 @@
 use minicbor::{Decode, Encode};
 
 use super::log::weight;
-use super::{Category, Entry, Place, Record};
+use super::{AuditPosition, Category, Entry, Record};
 use crate::ids::LogTime;
 
 /// The records that a reader wants. An empty field lets all of them pass.
@@ -47,7 +47,7 @@ pub struct Page {
     pub entries: Vec<Entry>,
     /// The next page has the records before this place. `None` after the last page.
     #[n(1)]
-    pub next: Option<Place>,
+    pub next: Option<AuditPosition>,
 }
 
 impl Page {

@@ -49,7 +49,7 @@ fn the_record_of_the_largest_patch_has_every_name_in_full_and_pages_stay_small()
     let Change::AuditedDevice(_, _, record) = change else { panic!("{change:?}") };
     assert!(patch.keys().all(|name| record.detail.contains(name.as_str())));
 
-    let place = |time| Place::before(LogTime::new(time));
+    let place = |time| AuditPosition::before(LogTime::new(time));
     let entry = |time| Entry { place: place(time), position: 0, record: Record::clone(&record) };
     let page = Page::merge(vec![Page { entries: (0..100).map(entry).collect(), next: None }], 100);
     assert_eq!((page.entries.len(), page.next), (16, Some(place(84))));
@@ -191,7 +191,7 @@ fn a_flood_of_refusals_becomes_a_few_records_that_count_all_of_them() {
 
 #[test]
 fn a_merged_page_ends_where_one_of_its_parts_may_have_more() {
-    let place = |time| Place::before(LogTime::new(time));
+    let place = |time| AuditPosition::before(LogTime::new(time));
     let page = |times: &[u64], next: Option<u64>| {
         let record = pending(Category::Alarm, 0, None).record;
         let entry = |time: &u64| Entry { place: place(*time), position: 0, record: record.clone() };
@@ -369,7 +369,7 @@ fn a_page_ends_with_the_record_that_reaches_512_kib() {
     let count = |bytes: usize| {
         let Pending { time, record, .. } = pending(Category::Alarm, 0, None);
         let record = Record { detail: " ".repeat(bytes - 114), ..record };
-        let entries = vec![Entry { place: Place::before(time), position: 0, record }; 2];
+        let entries = vec![Entry { place: AuditPosition::before(time), position: 0, record }; 2];
         Page::merge(vec![Page { entries, next: None }], 9).entries.len()
     };
     assert_eq!([524_287, 524_288].map(count), [2, 1]);

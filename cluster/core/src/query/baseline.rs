@@ -156,14 +156,14 @@ impl Finding {
 }
 
 /// A time of the day: between two full hours, in a part of the day.
-struct Place {
+struct TimeOfDay {
     hours: [usize; 2],
     /// How much the usual value of each hour counts.
     weights: [f32; 2],
     part: usize,
 }
 
-impl Place {
+impl TimeOfDay {
     fn of(at: LogTime) -> Self {
         let of_day = at.get() % DAY_MS;
         let hour = (of_day / HOUR_MS) as usize;
@@ -240,7 +240,7 @@ impl Baseline {
             self.end_day();
         }
         self.count(value, is_first);
-        let place = Place::of(at);
+        let place = TimeOfDay::of(at);
         for hour in place.hours {
             if self.known & 1 << hour == 0 {
                 self.known |= 1 << hour;
@@ -267,7 +267,7 @@ impl Baseline {
     }
 
     /// The usual value.
-    fn centre(&self, place: &Place) -> f32 {
+    fn centre(&self, place: &TimeOfDay) -> f32 {
         let parts = place.hours.iter().zip(place.weights);
         parts.map(|(hour, weight)| self.centres[*hour] * weight).sum()
     }
@@ -319,7 +319,7 @@ impl Baseline {
     }
 
     /// `distance`: from the usual value. `passed`: the hours since the reading before.
-    fn learn(&mut self, place: &Place, distance: f32, spread: f32, passed: f32) {
+    fn learn(&mut self, place: &TimeOfDay, distance: f32, spread: f32, passed: f32) {
         let [stay, jump] = self.ordinary(spread);
         let is_bounded = self.days >= DAYS_UNBOUNDED;
         let bounded =

@@ -209,7 +209,7 @@ struct Timed {
 
 /// Whether a sample is one of several. That decides which time a local time means when it occurs twice.
 #[derive(Debug, Clone, Copy)]
-enum Place {
+enum SampleContext {
     Alone,
     /// With the time of the sample before it in that array.
     InArray(Option<LogTime>),
@@ -259,7 +259,7 @@ impl Reader<'_> {
     fn named(&mut self, mut body: Object, levels: u8, outer: Timed) {
         let is_nested = |value: &Value| matches!(value, Value::Object(_) | Value::Array(_));
         let found = body.extract_if(.., |_, value| is_nested(value)).next();
-        let timed = self.take_time(&mut body, outer, Place::Alone);
+        let timed = self.take_time(&mut body, outer, SampleContext::Alone);
         if let Some((name, value)) = found {
             self.under(name, value, levels - 1, timed);
         }
@@ -299,7 +299,7 @@ impl Reader<'_> {
     }
 
     fn object(&mut self, mut object: Object, outer: Timed) {
-        let timed = self.take_time(&mut object, outer, Place::Alone);
+        let timed = self.take_time(&mut object, outer, SampleContext::Alone);
         let named = self.layout.array.as_deref().and_then(|path| {
             let is_array = matches!(Segment::find(&object, path), Some(Value::Array(_)));
             is_array.then(|| take(&mut object, path)).flatten()
@@ -329,7 +329,7 @@ impl Reader<'_> {
         for item in items {
             let Value::Object(mut object) = item else { continue };
             let before = self.samples[first..].last().map(|sample| sample.time);
-            let timed = self.take_time(&mut object, outer, Place::InArray(before));
+            let timed = self.take_time(&mut object, outer, SampleContext::InArray(before));
             if self.is_tag(&object) {
                 self.push_tag(&object, timed);
                 continue;
@@ -384,7 +384,7 @@ impl Reader<'_> {
     }
 
     /// Removes the member with the first plausible time, and lifts the members of `values`.
-    fn take_time(&self, object: &mut Object, outer: Timed, place: Place) -> Timed {
+    fn take_time(&self, object: &mut Object, outer: Timed, place: SampleContext) -> Timed {
         let has_time = self.typed(object).is_some() || time_members(object).next().is_some();
         if !has_time {
             return outer;
@@ -425,7 +425,7 @@ impl Reader<'_> {
         timed
     }
 
-    fn time(&self, value: &Value, place: Place) -> Option<(LogTime, TimeDetail)> {
+    fn time(&self, value: &Value, place: SampleContext) -> Option<(LogTime, TimeDetail)> {
         let unit =
             if self.envelope.is_import { Some(Unit::Milliseconds) } else { self.layout.unit };
         if let Some((time, microseconds)) = clock::precise_time_of(value, unit) {
@@ -437,14 +437,16 @@ impl Reader<'_> {
     }
 
     /// The meaning that a time without a zone gets, and its other plausible one.
-    fn local_time(&self, text: &str, place: Place) -> Option<(LogTime, Option<LogTime>)> {
+    fn local_time(&self, text: &str, place: SampleContext) -> Option<(LogTime, Option<LogTime>)> {
         let mut times = self.layout.zone.times(text);
         let (earlier, later) = (times.next()?, times.next().filter(|it| self.is_trusted(*it)));
         let is_second_pass = match place {
-            Place::Alone => true,
+            SampleContext::Alone => true,
             // Tags repeat their time.
-            Place::InArray(before) if self.layout.tag_list.is_some() => before > Some(earlier),
-            Place::InArray(before) => before >= Some(earlier),
+            SampleContext::InArray(before) if self.layout.tag_list.is_some() => {
+                before > Some(earlier)
+            }
+            SampleContext::InArray(before) => before >= Some(earlier),
         };
         Some(match later {
             Some(later) if is_second_pass => (later, Some(earlier)),

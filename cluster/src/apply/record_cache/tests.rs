@@ -50,7 +50,7 @@ fn twin(holding: &CachedRecords) -> Bytes {
     holding.twin().expect("a sound disk").unwrap_or_default()
 }
 
-fn is_held(holding: &CachedRecords, place: Place) -> bool {
+fn is_held(holding: &CachedRecords, place: RecordKey) -> bool {
     holding.held.0.lock().by_id[&holding.device].by_place.contains_key(&place)
 }
 
@@ -60,7 +60,7 @@ async fn a_read_of_the_store_that_meets_a_batch_is_not_kept() {
     let too_large = "x".repeat(DEVICE_BYTES_MAX);
     shard.apply(shard.twin(&pump, "first"));
     let holding = shard.hold(&pump);
-    let overtaken = holding.get(Place::Twin, || {
+    let overtaken = holding.get(RecordKey::Twin, || {
         shard.apply(shard.twin(&pump, "second"));
         Ok(Some("first".into()))
     });
@@ -80,12 +80,12 @@ async fn nothing_stays_held_after_a_snapshot_a_deleted_range_or_the_end_of_the_f
     let (mut shard, module) = (Shard::new(), id("pump/valve"));
     let holding = shard.hold(&module);
     shard.apply(shard.twin(&module, "applied"));
-    assert!(is_held(&holding, Place::Twin));
+    assert!(is_held(&holding, RecordKey::Twin));
     shard.store(shard.twin(&module, "of a snapshot"));
     shard.feed.clear();
     shard.feed.stored();
     assert_eq!(twin(&holding), "of a snapshot");
-    assert!(is_held(&holding, Place::Twin));
+    assert!(is_held(&holding, RecordKey::Twin));
 
     shard.apply(vec![Write::DeleteRange { table: Table::Twin, range: keys::shard(shard.id) }]);
     assert_eq!(twin(&holding), "");
@@ -121,7 +121,7 @@ async fn the_head_of_a_deep_mailbox_is_held_and_an_ended_command_makes_room() {
     };
     let held = || -> Vec<u64> {
         let has = |sequence, part| {
-            is_held(&holding, Place::Command(CommandSequence::new(sequence), part))
+            is_held(&holding, RecordKey::Command(CommandSequence::new(sequence), part))
         };
         (1..=100).filter(|n| has(*n, CommandPart::State) || has(*n, CommandPart::Body)).collect()
     };
@@ -133,7 +133,7 @@ async fn the_head_of_a_deep_mailbox_is_held_and_an_ended_command_makes_room() {
     let body = |sequence| holding.body(CommandSequence::new(sequence)).expect("a sound disk");
     assert_eq!((body(1), body(17)), (None, Some(Message("body".into()))));
     assert_eq!(held(), (2..=17).collect::<Vec<_>>());
-    assert!(is_held(&holding, Place::Twin));
+    assert!(is_held(&holding, RecordKey::Twin));
 }
 
 #[tokio::test]
@@ -161,7 +161,7 @@ async fn unused_records_make_room_only_when_the_shard_is_full() {
     let text = "x".repeat(DEVICE_BYTES_MAX / 2);
     let holdings: Vec<_> = (0..100).map(|number| shard.hold(&id(&format!("p-{number}")))).collect();
     let (silent, busy, late) = (&holdings[0], &holdings[1], &holdings[99]);
-    let held = || [silent, busy, late].map(|holding| is_held(holding, Place::Twin));
+    let held = || [silent, busy, late].map(|holding| is_held(holding, RecordKey::Twin));
     shard.apply(shard.twin(&silent.device, &text));
     shard.feed.held().evict_unused();
     assert_eq!(held(), [true, false, false]);

@@ -1,6 +1,6 @@
 //! Reads of a shard's audit log, and of the earlier versions of a definition.
 
-use drover_core::audit::{Filter, Page, Place, Version};
+use drover_core::audit::{AuditPosition, Filter, Page, Version};
 use drover_core::definitions::Kind;
 use minicbor::{Decode, Encode};
 
@@ -13,7 +13,7 @@ pub struct ReadAudit {
     #[n(0)]
     pub filter: Filter,
     #[n(1)]
-    pub before: Option<Place>,
+    pub before: Option<AuditPosition>,
     /// 1 to 1000.
     #[n(2)]
     pub limit: u32,

@@ -12,7 +12,7 @@ use drover_core::readings::find;
 use drover_core::readings::rollup::{Day, HOUR_MS, Hours};
 use drover_proto::record::Pair;
 
-use super::{Place, Reader, Roller, day_of, generation_under, hidden, key, midnight};
+use super::{DayKey, Reader, Roller, day_of, generation_under, hidden, key, midnight};
 use crate::storage::readings::{SOURCES, Subject};
 use crate::storage::state::decoded;
 use crate::storage::stream::between_truncations;
@@ -50,7 +50,7 @@ impl Roller<'_> {
         times.start = times.start.max(midnight(self.boundaries.day(subject.device)));
         let start = self.start_of(subject.device, correction.generation)?;
         let mut found = between_truncations(self.storage, self.shard, |view| {
-            let mut found = BTreeMap::<Place, Hours>::new();
+            let mut found = BTreeMap::<DayKey, Hours>::new();
             for source in SOURCES {
                 let mut runs = subject.runs(view, source, times.clone(), Offset::default())?;
                 while let Some((_, opened)) = runs.next_opened()? {
@@ -90,7 +90,7 @@ impl Roller<'_> {
     }
 
     /// Whether a day has rollups of a name, or room for them.
-    fn has_room(&self, device: &DeviceId, place: Place, name: &str) -> Result<bool, Error> {
+    fn has_room(&self, device: &DeviceId, place: DayKey, name: &str) -> Result<bool, Error> {
         let reader = Reader { storage: self.storage, shard: self.shard, device };
         let mut days = reader.days(&self.earlier, &mut (place.0..place.0 + 1), Order::Ascending)?;
         let (mut day, key) = (days.remove(&place).unwrap_or_default(), key(device, place));

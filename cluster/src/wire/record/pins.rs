@@ -31,7 +31,9 @@ use proptest::strategy::{Strategy, ValueTree as _};
 use proptest::test_runner::TestRunner;
 
 use super::{Record, decode_exact, encode, tests};
-use crate::wire::subscription::{self, Address, OpenDelivery, Options, Place, Replay, SavedFilter};
+use crate::wire::subscription::{
+    self, Address, OpenDelivery, Options, Replay, SavedFilter, StreamPosition,
+};
 use crate::wire::testing;
 
 /// A file of pinned lines, beside this one.
@@ -154,7 +156,8 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
     samples.check::<Task>("task", drawn(50, testing::job::task()));
     let checkpoint = Checkpoint { steady_ms: 1, time: LogTime::new(2), jumps: vec![(3, -4)] };
     samples.check::<Checkpoint>("clock", [checkpoint]);
-    let (shard, at, topic) = (ShardId::FIRST, Place::of(Offset::new(1)), Some("a/b".to_owned()));
+    let (shard, at, topic) =
+        (ShardId::FIRST, StreamPosition::of(Offset::new(1)), Some("a/b".to_owned()));
     let options = Options { qos: 1, no_local: true, id: Some(2), ..Options::default() };
     let replays = vec![(shard, Replay { at, after: topic.clone() })];
     samples.check(

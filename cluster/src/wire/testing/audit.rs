@@ -1,8 +1,8 @@
 //! Values of the audit log for the pins. Together they have every field and variant.
 
 use drover_core::audit::{
-    Actor, ActorKind, Audited, Category, Former, Head, Pending, Place, Protocol, Record, Version,
-    VersionKey,
+    Actor, ActorKind, AuditPosition, Audited, Category, Former, Head, Pending, Protocol, Record,
+    Version, VersionKey,
 };
 use drover_core::change::Change;
 use drover_core::definitions::Kind;
@@ -32,7 +32,8 @@ fn pending(place: usize) -> Pending {
 
 pub(crate) fn changes() -> Vec<Change> {
     let version = VersionKey { kind: Kind::Rule, name: "hot".to_owned(), number: 2 };
-    let ranges = vec![(Category::Alarm, Place::before(LogTime::new(1)), Place::before(AT))];
+    let ranges =
+        vec![(Category::Alarm, AuditPosition::before(LogTime::new(1)), AuditPosition::before(AT))];
     let trim = TrimAudit { ranges, numbers: vec![1], versions: vec![version], of_users: None };
     vec![
         Change::AuditedDevice(DeviceId::smallest(), EndConnection.into(), record(0).into()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::names::{Place, places};
+use super::names::{Destination, places};
 use super::options::Options;
 use super::times::split_zone;
 
@@ -110,7 +110,7 @@ pub struct Columns {
     pub quality: Option<usize>,
     /// The index of pandas. It is a reading unless it is the number of a row.
     pub index: Option<usize>,
-    pub readings: Vec<Place>,
+    pub readings: Vec<Destination>,
     /// The first title that became a key because of its index.
     pub first_key: Option<String>,
     /// The columns of `--text-column`, and declared strings.

@@ -62,7 +62,7 @@ pub fn overlong(name: &str, value: &Value) -> Option<String> {
 
 /// Where the cells of a column go.
 #[derive(Debug)]
-pub struct Place {
+pub struct Destination {
     pub column: usize,
     pub name_bytes: usize,
     path: Vec<Segment>,
@@ -73,7 +73,7 @@ pub struct Place {
 /// Gives each column a place of its own. Beside `power`, the column `power.max` cannot be nested.
 ///
 /// Also returns the first name that became a key because of its index.
-pub fn places(columns: Vec<(usize, &str)>) -> Result<(Vec<Place>, Option<String>), String> {
+pub fn places(columns: Vec<(usize, &str)>) -> Result<(Vec<Destination>, Option<String>), String> {
     let (mut bytes, mut lengths, mut paths) = (0, BTreeMap::new(), Vec::new());
     let mut first_key = None;
     for (column, name) in columns {
@@ -96,14 +96,14 @@ pub fn places(columns: Vec<(usize, &str)>) -> Result<(Vec<Place>, Option<String>
         let free = choices.into_iter().find(|path| insert(&mut taken, path, Value::Bool(true)));
         let path = free.ok_or_else(|| format!("it has two columns {name}: rename one"))?;
         let key = if let [Segment::Member(key)] = &path[..] { Some(quoted(key)) } else { None };
-        places.push(Place { column, name_bytes: written(&path).len(), path, key });
+        places.push(Destination { column, name_bytes: written(&path).len(), path, key });
     }
     places.sort_by_key(|place| place.column);
     Ok((places, first_key))
 }
 
 /// The JSON object with these values, each of which is JSON.
-pub fn object(values: &[(&Place, Cow<'_, str>)]) -> Result<String, String> {
+pub fn object(values: &[(&Destination, Cow<'_, str>)]) -> Result<String, String> {
     let (mut json, mut nested) = (String::with_capacity(64), Value::Null);
     for (place, value) in values {
         if let Some(key) = &place.key {

@@ -26,7 +26,7 @@ pub type Series<'a> = (&'a str, &'a str);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
     Known(LogTime),
-    Repeated(Place),
+    Repeated(LinePosition),
 }
 
 /// The instants that a local time can mean. Outside a repeated hour they are equal.
@@ -44,7 +44,7 @@ impl Meanings {
 
 /// A line in a repeated hour. The numbers count from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct LinePosition {
     series: usize,
     run: usize,
     line: u64,
@@ -123,7 +123,7 @@ impl Order {
     }
 
     /// A sorted series steps against its direction at most once in a run: where the clock was set back.
-    fn date(&self, place: Place) -> Result<LogTime, &'static str> {
+    fn date(&self, place: LinePosition) -> Result<LogTime, &'static str> {
         let run = self.runs.get(place.run).filter(|_| !self.is_unsorted()).ok_or(UNSORTED)?;
         let may_ascend = !self.has_fallen && run.falls.count <= 1;
         let may_descend = !self.has_risen && run.rises.count <= 1;
@@ -151,7 +151,7 @@ impl Order {
 #[derive(Debug)]
 struct Held {
     line: u64,
-    place: Place,
+    place: LinePosition,
     device: String,
     values: String,
     is_single: bool,
@@ -181,7 +181,7 @@ impl RepeatedHours {
         }
         let run = order.runs.len().saturating_sub(1);
         let line = order.runs.last().map_or(0, |run| run.lines - 1);
-        When::Repeated(Place { series, run, line, meanings })
+        When::Repeated(LinePosition { series, run, line, meanings })
     }
 
     /// Passes a row on, or holds it until [`Self::finish`].

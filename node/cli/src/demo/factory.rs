@@ -14,7 +14,7 @@ use super::signals::{
     PUMP, SCALE, Signal, TANK, TANKER, TRANSMITTER, TRUCK, rounded, sawtooth,
 };
 use super::station::{Oil, Role, USUAL_SETPOINT};
-use super::trips::{self, EAST, HARBOUR, NORTH, Place, SOUTH};
+use super::trips::{self, Coordinates, EAST, HARBOUR, NORTH, SOUTH};
 
 pub(super) const STATION: &str = "Pumping station";
 const INTERVAL_S: u64 = 5;
@@ -43,7 +43,7 @@ pub struct Part {
     /// The value that it keeps its first signal at, until the desired property `setpoint` gives another.
     setpoint: Option<f64>,
     /// The places of its round trip, if it is a truck.
-    trip: Option<&'static [Place]>,
+    trip: Option<&'static [Coordinates]>,
     /// How long it stays connected, and then away. `None`: it stays.
     pub(super) away: Option<(Duration, Duration)>,
 }
@@ -165,7 +165,7 @@ const fn cold_room(id: &'static str, name: &'static str) -> Part {
     }
 }
 
-const fn truck(id: &'static str, name: &'static str, trip: &'static [Place]) -> Part {
+const fn truck(id: &'static str, name: &'static str, trip: &'static [Coordinates]) -> Part {
     Part {
         habit: Habit::Travels,
         main: Some("temperature"),

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 /// Latitude and longitude, in degrees.
-pub(super) type Place = [f64; 2];
+pub(super) type Coordinates = [f64; 2];
 
 /// The factory is in Seattle, like its weather mast.
-const DEPOT: Place = [47.575, -122.335];
-pub(super) const SOUTH: &[Place] = &[
+const DEPOT: Coordinates = [47.575, -122.335];
+pub(super) const SOUTH: &[Coordinates] = &[
     [47.38, -122.29],
     [47.24, -122.42],
     [47.04, -122.85],
@@ -18,7 +18,7 @@ pub(super) const SOUTH: &[Place] = &[
     [47.19, -122.25],
     [47.48, -122.20],
 ];
-pub(super) const NORTH: &[Place] = &[
+pub(super) const NORTH: &[Coordinates] = &[
     [47.82, -122.29],
     [47.98, -122.19],
     [48.42, -122.33],
@@ -29,7 +29,7 @@ pub(super) const NORTH: &[Place] = &[
     [47.86, -121.97],
     [47.67, -122.12],
 ];
-pub(super) const EAST: &[Place] = &[
+pub(super) const EAST: &[Coordinates] = &[
     [47.54, -122.03],
     [47.42, -121.41],
     [47.19, -120.94],
@@ -41,15 +41,16 @@ pub(super) const EAST: &[Place] = &[
     [47.86, -121.81],
     [47.76, -122.20],
 ];
-pub(super) const HARBOUR: &[Place] = &[[47.59, -122.34], [47.63, -122.36], [47.61, -122.32]];
+pub(super) const HARBOUR: &[Coordinates] = &[[47.59, -122.34], [47.63, -122.36], [47.61, -122.32]];
 /// About 60 km/h.
 const DEGREES_PER_HOUR: f64 = 0.54;
 
 /// Where a truck is that leaves the depot, passes these places and returns, again and again.
-pub(super) fn position(places: &[Place], at_ms: u64) -> Value {
+pub(super) fn position(places: &[Coordinates], at_ms: u64) -> Value {
     let stops = [&[DEPOT][..], places, &[DEPOT]].concat();
     // At this latitude, a degree of longitude is two thirds as long.
-    let length = |leg: &[Place]| (leg[1][0] - leg[0][0]).hypot((leg[1][1] - leg[0][1]) * 0.67);
+    let length =
+        |leg: &[Coordinates]| (leg[1][0] - leg[0][0]).hypot((leg[1][1] - leg[0][1]) * 0.67);
     let hours = std::time::Duration::from_millis(at_ms).as_secs_f64() / 3_600.0;
     let mut left = (hours * DEGREES_PER_HOUR) % stops.windows(2).map(length).sum::<f64>();
     let mut here = DEPOT;

@@ -16,7 +16,7 @@ use super::timestamp;
 use crate::status::Invalid;
 
 /// Where a page of retained messages begins: a shard, and the topic to continue after.
-pub(crate) type Place = (ShardId, Option<String>);
+pub(crate) type RetainedCursor = (ShardId, Option<String>);
 
 /// The document of a user, without its password.
 pub(crate) fn document(user: &admin::MqttUser) -> Object {
@@ -141,11 +141,11 @@ fn device_or_user(id: &DeviceId) -> (String, String) {
     }
 }
 
-pub(crate) fn token((shard, after): Place) -> String {
+pub(crate) fn token((shard, after): RetainedCursor) -> String {
     format!("{shard}/{}", after.unwrap_or_default())
 }
 
-pub(crate) fn place(token: &str, shards: ShardCount) -> Result<Place, Invalid> {
+pub(crate) fn place(token: &str, shards: ShardCount) -> Result<RetainedCursor, Invalid> {
     let parts = if token.is_empty() { Some(("0", "")) } else { token.split_once('/') };
     let place = parts.and_then(|(shard, after)| {
         let after = Some(after.to_owned()).filter(|after| !after.is_empty());

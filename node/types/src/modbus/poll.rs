@@ -60,7 +60,7 @@ impl Fault {
 
     /// Describes the failure of a request, with the addresses as the map has them.
     pub fn describe(&self, map: &RegisterMap, span: Span) -> String {
-        let place = Place(span, map.base);
+        let place = BasedSpan(span, map.base);
         match self {
             Self::NoConnection(cause) => format!("no connection: {cause}"),
             Self::Timeout(limit) => format!("timeout: no response to {place} within {limit:?}"),
@@ -84,9 +84,9 @@ impl Fault {
 }
 
 /// A span, and the base of its map.
-struct Place(Span, u32);
+struct BasedSpan(Span, u32);
 
-impl fmt::Display for Place {
+impl fmt::Display for BasedSpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(Span { table, start, end }, base) = *self;
         write!(f, "{} {}", table.name(), start + base)?;
@@ -206,7 +206,7 @@ mod tests {
         let map = map_of(keys);
         let (mut poll, mut asked) = (Poll::new(&map), Vec::new());
         while let Some(span) = poll.request() {
-            asked.push(Place(span, 1).to_string());
+            asked.push(BasedSpan(span, 1).to_string());
             let registers = (span.start..span.end).map(|it| it as u16).collect();
             poll.take(fault(span).map_or(Ok(registers), Err));
         }

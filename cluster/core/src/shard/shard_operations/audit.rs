@@ -3,7 +3,7 @@
 use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
-use crate::audit::{Category, Pending, Place, VersionKey};
+use crate::audit::{AuditPosition, Category, Pending, VersionKey};
 use crate::refusal::Refusal;
 use crate::stream::Stream;
 
@@ -37,7 +37,7 @@ impl ShardOperation for AppendAudit {
 pub struct TrimAudit {
     /// Removes the records of a category from the first place to the second, both included.
     #[n(0)]
-    pub ranges: Vec<(Category, Place, Place)>,
+    pub ranges: Vec<(Category, AuditPosition, AuditPosition)>,
     /// The numbers of those records.
     #[n(1)]
     pub numbers: Vec<u64>,
@@ -45,7 +45,7 @@ pub struct TrimAudit {
     pub versions: Vec<VersionKey>,
     /// The same as `ranges`, for the records of users. Those are not in `ranges`.
     #[n(3)]
-    pub of_users: Option<Vec<(Category, Place, Place)>>,
+    pub of_users: Option<Vec<(Category, AuditPosition, AuditPosition)>>,
 }
 
 impl ShardOperation for TrimAudit {

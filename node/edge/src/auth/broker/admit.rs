@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::fleets;
 use super::identify::{Claimant, Login, Proved};
-use super::quotas::Place;
+use super::quotas::Reservation;
 use super::rights::{Rights, is_of_hub, type_in_effect};
 use crate::auth::{ATTEMPTS_MAX, Authenticator, Failure, OpenError, Revocation, revocation};
 use crate::logins;
@@ -243,7 +243,11 @@ impl Authenticator {
     }
 
     /// Room for a persistent session. `None`: it is stored already.
-    async fn place_for_session(&self, user: &str, id: &DeviceId) -> Result<Option<Place>, Error> {
+    async fn place_for_session(
+        &self,
+        user: &str,
+        id: &DeviceId,
+    ) -> Result<Option<Reservation>, Error> {
         let known = self.cluster.credentials(id).await?;
         let known = known.and_then(|it| it.presence.session);
         if known.is_some_and(|session| session.expiry_s > 0) {

@@ -29,13 +29,13 @@ struct Quota {
     /// Places that need no new count, and until when.
     share: Option<(usize, Instant)>,
     full_until: Option<Instant>,
-    /// Each [`Place`] holds a clone.
+    /// Each [`Reservation`] holds a clone.
     pending: Arc<()>,
 }
 
 /// Room for one more. Keep it until the new record is committed, so that counts include it.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct Reservation {
     _pending: Arc<()>,
 }
 
@@ -51,7 +51,7 @@ impl Quotas {
         user: &str,
         limit: usize,
         count: impl Future<Output = Result<usize, Error>>,
-    ) -> Result<Option<Place>, Error> {
+    ) -> Result<Option<Reservation>, Error> {
         let quota = Arc::clone(self.by_user.lock().entry(user.to_owned()).or_default());
         let mut quota = quota.lock().await;
         if quota.full_until.is_some_and(|until| Instant::now() < until) {
@@ -67,7 +67,7 @@ impl Quotas {
         };
         quota.share = Some((places.saturating_sub(1), until));
         quota.full_until = (places == 0).then(|| Instant::now() + self.full_for);
-        Ok((places > 0).then(|| Place { _pending: Arc::clone(&quota.pending) }))
+        Ok((places > 0).then(|| Reservation { _pending: Arc::clone(&quota.pending) }))
     }
 }
 

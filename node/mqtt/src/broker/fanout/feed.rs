@@ -10,7 +10,7 @@ use std::task::Waker;
 use drover_cluster::admission::Pool;
 use drover_cluster::features::broker::StreamFollower;
 use drover_cluster::wire::publication::{self, Publication};
-use drover_cluster::wire::subscription::Place;
+use drover_cluster::wire::subscription::StreamPosition;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::StoredMessage;
@@ -74,8 +74,8 @@ impl Node {
     }
 
     /// The end of a stream, linearizable.
-    pub(super) async fn end(&self, shard: ShardId) -> Result<Place, Error> {
-        Ok(Place::of(patiently(|| self.cluster.stream_state(shard)).await?.next))
+    pub(super) async fn end(&self, shard: ShardId) -> Result<StreamPosition, Error> {
+        Ok(StreamPosition::of(patiently(|| self.cluster.stream_state(shard)).await?.next))
     }
 
     pub(super) fn running(&self, shard: ShardId) -> Option<Arc<Feed>> {
@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// The feed of a shard. A new one begins at `end`.
-    pub(super) fn feed(self: &Arc<Self>, shard: ShardId, end: Place) -> Arc<Feed> {
+    pub(super) fn feed(self: &Arc<Self>, shard: ShardId, end: StreamPosition) -> Arc<Feed> {
         let mut feeds = self.feeds.lock();
         feeds.get(&shard).and_then(Weak::upgrade).unwrap_or_else(|| {
             let position = watch::Sender::new(end.offset());
@@ -125,17 +125,17 @@ impl Feed {
         self.readers.shard
     }
 
-    pub(super) fn position(&self) -> Place {
-        Place::of(*self.readers.position.borrow())
+    pub(super) fn position(&self) -> StreamPosition {
+        StreamPosition::of(*self.readers.position.borrow())
     }
 
-    pub(super) async fn reached(&self, place: Place) {
+    pub(super) async fn reached(&self, place: StreamPosition) {
         let mut position = self.readers.position.subscribe();
-        position.wait_for(|position| Place::of(*position) >= place).await.ok();
+        position.wait_for(|position| StreamPosition::of(*position) >= place).await.ok();
     }
 
     /// Feeds an inbox from the present position on. Returns what it has missed before.
-    pub(super) fn attach(&self, inbox: &Inbox) -> Range<Place> {
+    pub(super) fn attach(&self, inbox: &Inbox) -> Range<StreamPosition> {
         let _index = self.readers.index.lock();
         inbox.attach(self.shard(), self.position())
     }
@@ -183,7 +183,7 @@ impl Index {
             && let Some(inboxes) = publication::topic(&content).and_then(|it| self.matching(it))
             && let Some(publication) = Publication::read(&content, &stored.device)
         {
-            push(inboxes, Item::new(Place::of(stored.offset), publication));
+            push(inboxes, Item::new(StreamPosition::of(stored.offset), publication));
         }
         if self.hub > 0
             && let Some(topic) = item::hub_topic(stored)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drover_cluster::wire::selection::Selection;
 pub use drover_cluster::wire::subscription::plain_filter;
-use drover_cluster::wire::subscription::{Options, Place, SHARE};
+use drover_cluster::wire::subscription::{Options, SHARE, StreamPosition};
 use drover_core::broker::topic::{
     InvalidTopic, TOPIC_BYTES_MAX, check_filter, has_wildcard, matches,
 };
@@ -86,7 +86,7 @@ pub(super) struct Filter {
     /// The key of all its topics. `None`: the filter is wide, or private.
     pub(super) key: Option<DeviceId>,
     /// Where it began in each of its shards, in their order.
-    pub(super) starts: Box<[(ShardId, Place)]>,
+    pub(super) starts: Box<[(ShardId, StreamPosition)]>,
 }
 
 impl Filter {
@@ -144,13 +144,13 @@ impl Filter {
     }
 
     /// `None`: it does not read this shard.
-    pub(super) fn start(&self, shard: ShardId) -> Option<Place> {
+    pub(super) fn start(&self, shard: ShardId) -> Option<StreamPosition> {
         let found = self.starts.binary_search_by_key(&shard, |(shard, _)| *shard);
         found.ok().map(|index| self.starts[index].1)
     }
 
     /// Moves its start in a shard to this place, unless it began earlier.
-    pub(super) fn begin(&mut self, shard: ShardId, place: Place) {
+    pub(super) fn begin(&mut self, shard: ShardId, place: StreamPosition) {
         if let Ok(index) = self.starts.binary_search_by_key(&shard, |(shard, _)| *shard) {
             self.starts[index].1 = self.starts[index].1.min(place);
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
-use drover_cluster::wire::subscription::Place;
+use drover_cluster::wire::subscription::StreamPosition;
 use drover_core::ids::ShardId;
 use parking_lot::Mutex;
 
@@ -45,7 +45,7 @@ struct Lane {
     shard: ShardId,
     is_attached: bool,
     /// Items before this place are not added any more.
-    next: Place,
+    next: StreamPosition,
     queue: VecDeque<Arc<Item>>,
 }
 
@@ -90,7 +90,7 @@ impl Inbox {
     }
 
     /// Adds a detached lane that continues at this place.
-    pub(super) fn add_lane(&self, shard: ShardId, next: Place) {
+    pub(super) fn add_lane(&self, shard: ShardId, next: StreamPosition) {
         let lanes = &mut self.state.lock().lanes;
         lanes.reserve_exact(1);
         let lane = Lane { shard, is_attached: false, next, queue: VecDeque::new() };
@@ -106,7 +106,7 @@ impl Inbox {
     }
 
     /// Attaches an empty lane to a feed that is at `fed`. Returns the gap that the subscriber has to read first.
-    pub(super) fn attach(&self, shard: ShardId, fed: Place) -> Range<Place> {
+    pub(super) fn attach(&self, shard: ShardId, fed: StreamPosition) -> Range<StreamPosition> {
         let mut state = self.state.lock();
         let Some(lane) = state.lane(shard) else { return fed..fed };
         let gap = lane.next..lane.next.max(fed);
@@ -136,7 +136,7 @@ impl Inbox {
     }
 
     /// Takes the next item of a shard, if it comes before a place.
-    pub(super) fn pop(&self, shard: ShardId, before: Place) -> Popped {
+    pub(super) fn pop(&self, shard: ShardId, before: StreamPosition) -> Popped {
         let mut state = self.state.lock();
         let Some(lane) = state.lane(shard) else { return Popped::Empty };
         if let Some(item) = lane.queue.pop_front_if(|item| item.place < before) {
@@ -147,7 +147,7 @@ impl Inbox {
     }
 
     /// The place before which the subscriber has taken everything. Read `fed`, the feed's position, before this call.
-    pub(super) fn position(&self, shard: ShardId, fed: Place) -> Place {
+    pub(super) fn position(&self, shard: ShardId, fed: StreamPosition) -> StreamPosition {
         let mut state = self.state.lock();
         let Some(lane) = state.lane(shard) else { return fed };
         let end = if lane.is_attached { lane.next.max(fed) } else { lane.next };
@@ -198,12 +198,12 @@ mod tests {
     fn flooded(has_qos: bool) -> (Inbox, Pushed, u64) {
         let (inbox, mut pushed) = (Inbox::new(true), Pushed::default());
         inbox.set_has_qos(has_qos);
-        inbox.add_lane(SHARD, Place::default());
-        inbox.attach(SHARD, Place::default());
+        inbox.add_lane(SHARD, StreamPosition::default());
+        inbox.attach(SHARD, StreamPosition::default());
         assert!(inbox.sleep(Waker::noop()));
         (0..2 * COUNT).for_each(|number| inbox.push(SHARD, &item(number / 2, "a"), &mut pushed));
         let mut taken = 0;
-        while let Popped::Item(item) = inbox.pop(SHARD, Place::END) {
+        while let Popped::Item(item) = inbox.pop(SHARD, StreamPosition::END) {
             assert_eq!(item.place.offset().get(), taken);
             taken += 1;
         }
@@ -214,9 +214,9 @@ mod tests {
     #[test]
     fn a_full_inbox_leaves_a_gap_that_begins_at_the_first_missing_item() {
         let (inbox, pushed, taken) = flooded(true);
-        let [missing, fed] = [taken, COUNT].map(|offset| Place::of(Offset::new(offset)));
+        let [missing, fed] = [taken, COUNT].map(|offset| StreamPosition::of(Offset::new(offset)));
         assert_eq!((pushed.detached, pushed.skipped), (1, 0));
-        assert!(matches!(inbox.pop(SHARD, Place::END), Popped::Detached));
+        assert!(matches!(inbox.pop(SHARD, StreamPosition::END), Popped::Detached));
         assert_eq!(inbox.position(SHARD, fed), missing);
         assert_eq!(inbox.attach(SHARD, fed), missing..fed);
     }
@@ -225,6 +225,6 @@ mod tests {
     fn without_qos_a_full_inbox_skips_and_counts() {
         let (inbox, pushed, taken) = flooded(false);
         assert_eq!((pushed.detached, pushed.skipped), (0, COUNT - taken));
-        assert!(matches!(inbox.pop(SHARD, Place::END), Popped::Empty));
+        assert!(matches!(inbox.pop(SHARD, StreamPosition::END), Popped::Empty));
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_cluster::consumers::Routed;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::{self, Publication};
-use drover_cluster::wire::subscription::Place;
+use drover_cluster::wire::subscription::StreamPosition;
 use drover_core::ids::DeviceId;
 use drover_core::message::{Source, StoredMessage};
 use drover_edge::routed_properties;
@@ -22,14 +22,14 @@ const PROPERTY_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Item {
-    pub(super) place: Place,
+    pub(super) place: StreamPosition,
     /// The memory that it keeps.
     pub(super) bytes: usize,
     pub(super) publication: Arc<Publication>,
 }
 
 impl Item {
-    pub(super) fn new(place: Place, mut publication: Publication) -> Arc<Self> {
+    pub(super) fn new(place: StreamPosition, mut publication: Publication) -> Arc<Self> {
         // These are views, which would keep a whole chunk of the stream in memory.
         publication.payload = Bytes::copy_from_slice(&publication.payload);
         publication.correlation = publication.correlation.map(|it| Bytes::copy_from_slice(&it));
@@ -40,7 +40,7 @@ impl Item {
     /// A stored message under the topic that its sender gave it.
     pub(super) fn published(stored: &StoredMessage) -> Option<Arc<Self>> {
         let publication = Publication::read(&content(stored)?, &stored.device)?;
-        Some(Self::new(Place::of(stored.offset), publication))
+        Some(Self::new(StreamPosition::of(stored.offset), publication))
     }
 
     /// An item of the stream under its [`hub_topic`].
@@ -60,7 +60,7 @@ impl Item {
             user: user.into_iter().collect(),
             ..Publication::new(stored.device.clone(), topic, content.body.clone())
         };
-        Some(Self::new(Place::of(stored.offset).next(), publication))
+        Some(Self::new(StreamPosition::of(stored.offset).next(), publication))
     }
 }
 
@@ -109,7 +109,7 @@ pub(super) mod tests {
 
     pub(in crate::broker::fanout) fn item(offset: u64, topic: &str) -> Arc<Item> {
         let publication = Publication::new(DeviceId::smallest(), topic, Bytes::new());
-        Item::new(Place::of(Offset::new(offset)), publication)
+        Item::new(StreamPosition::of(Offset::new(offset)), publication)
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use drover_cluster::wire::publication::Publication;
-use drover_cluster::wire::subscription::Place;
+use drover_cluster::wire::subscription::StreamPosition;
 use drover_cluster::{Cluster, Error};
 use drover_core::broker::topic::matches;
 use drover_core::ids::DeviceId;
@@ -201,7 +201,8 @@ impl Samples {
         let (topic, payload) = (format!("$SYS/broker/{name}"), value.to_string());
         if self.values.get(&topic).is_none_or(|(_, known)| known.publication.payload != payload) {
             let publication = Publication::new(DeviceId::unowned("$SYS"), topic.clone(), payload);
-            let item = Item::new(Place::default(), Publication { retain: true, ..publication });
+            let item =
+                Item::new(StreamPosition::default(), Publication { retain: true, ..publication });
             self.values.insert(topic, (self.round, item));
         }
     }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use drover_cluster::wire::subscription::{Place, Replay};
+use drover_cluster::wire::subscription::{Replay, StreamPosition};
 use drover_core::ids::ShardId;
 
 use super::feed::Feed;
@@ -18,7 +18,7 @@ use super::item::Item;
 pub(super) struct Track {
     pub(super) feed: Arc<Feed>,
     /// The end of the stream when the session was resumed. Earlier messages are not delivered at QoS 0.
-    pub(super) resumed: Place,
+    pub(super) resumed: StreamPosition,
     /// `None` while the subscriber keeps up.
     backlog: Option<Box<Backlog>>,
 }
@@ -27,7 +27,7 @@ pub(super) struct Track {
 struct Backlog {
     /// Read from the store. They come before the gap.
     page: VecDeque<Arc<Item>>,
-    gap: Range<Place>,
+    gap: Range<StreamPosition>,
     /// In the order of their places.
     replays: VecDeque<Replaying>,
 }
@@ -62,17 +62,17 @@ pub(super) enum Step {
 /// Why a track cannot continue.
 #[derive(Debug)]
 pub(super) enum Need {
-    Gap(Range<Place>),
+    Gap(Range<StreamPosition>),
     Retained {
         filter: Arc<str>,
         after: Option<String>,
     },
     /// The feed has to reach the place of a replay.
-    Feed(Place),
+    Feed(StreamPosition),
 }
 
 impl Track {
-    pub(super) fn new(feed: Arc<Feed>, resumed: Place) -> Self {
+    pub(super) fn new(feed: Arc<Feed>, resumed: StreamPosition) -> Self {
         Self { feed, resumed, backlog: None }
     }
 
@@ -81,7 +81,7 @@ impl Track {
     }
 
     /// The place before which the subscriber has taken everything.
-    pub(super) fn position(&self, inbox: &Inbox) -> Place {
+    pub(super) fn position(&self, inbox: &Inbox) -> StreamPosition {
         let behind = self.backlog.as_ref().and_then(|it| {
             it.page.front().map(|item| item.place).or((!it.gap.is_empty()).then_some(it.gap.start))
         });
@@ -103,7 +103,7 @@ impl Track {
             }
             self.backlog.take_if(|backlog| backlog.replays.is_empty());
         }
-        match inbox.pop(self.shard(), replay.unwrap_or(Place::END)) {
+        match inbox.pop(self.shard(), replay.unwrap_or(StreamPosition::END)) {
             Popped::Item(item) => Step::Item(item),
             Popped::Empty => replay.map_or(Step::Idle, |at| Step::Needs(Need::Feed(at))),
             Popped::Detached => {
@@ -114,7 +114,7 @@ impl Track {
     }
 
     /// Takes the answer to [`Need::Gap`]: the items before `next`.
-    pub(super) fn fill_gap(&mut self, items: Vec<Arc<Item>>, next: Place) {
+    pub(super) fn fill_gap(&mut self, items: Vec<Arc<Item>>, next: StreamPosition) {
         let backlog = self.backlog.get_or_insert_default();
         backlog.page.extend(items.into_iter().filter(|item| backlog.gap.contains(&item.place)));
         backlog.gap.start = backlog.gap.start.max(next);

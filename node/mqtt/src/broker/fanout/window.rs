@@ -108,13 +108,14 @@ impl Window {
 
 #[cfg(test)]
 mod tests {
-    use drover_cluster::wire::subscription::Place;
+    use drover_cluster::wire::subscription::StreamPosition;
     use drover_core::ids::ShardId;
 
     use super::*;
 
     fn published(qos: u8) -> Open {
-        let address = Address { shard: ShardId::FIRST, place: Place::default(), retained: None };
+        let address =
+            Address { shard: ShardId::FIRST, place: StreamPosition::default(), retained: None };
         Open::Published { qos, address }
     }
 

@@ -12,7 +12,7 @@ use drover_cluster::admission::Holder;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::wire::selection::Selection;
-use drover_cluster::wire::subscription::{Address, Place};
+use drover_cluster::wire::subscription::{Address, StreamPosition};
 use drover_core::gaps::{Gap, Reader};
 use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::{Sources, StreamPage};
@@ -38,7 +38,7 @@ pub(super) type Fetch = AbortOnDropHandle<Result<Fetched, Error>>;
 #[derive(Debug)]
 pub(super) enum Fetched {
     /// The items of a shard before a place.
-    Gap(ShardId, Vec<Arc<Item>>, Place),
+    Gap(ShardId, Vec<Arc<Item>>, StreamPosition),
     Retained(ShardId, Retained),
     Feed,
     /// `None`: the message is gone.
@@ -132,7 +132,7 @@ async fn read_gap(
     node: Arc<Node>,
     reader: DeviceId,
     shard: ShardId,
-    gap: Range<Place>,
+    gap: Range<StreamPosition>,
     selection: Selection,
 ) -> Result<Fetched, Error> {
     let within = gap.start.offset()..gap.end.offset();
@@ -150,7 +150,7 @@ async fn read_gap(
         items.extend(Item::published(stored));
         items.extend((selection.sources == Sources::ALL).then(|| Item::of_hub(stored)).flatten());
     }
-    Ok(Fetched::Gap(shard, items, Place::of(page.next)))
+    Ok(Fetched::Gap(shard, items, StreamPosition::of(page.next)))
 }
 
 /// Waits while a restored hub holds the first of these retained messages.
@@ -179,7 +179,7 @@ pub(super) async fn read_retained(
     shard: ShardId,
     filter: &str,
     after: Option<String>,
-) -> Result<(Retained, Place), Error> {
+) -> Result<(Retained, StreamPosition), Error> {
     let mut page = patiently(|| node.cluster.retained(shard, filter, after.as_deref())).await?;
     allowance.spend(page.work_percent as usize).await;
     let held = page.messages.iter().position(|it| it.is_held);
@@ -195,10 +195,10 @@ pub(super) async fn read_retained(
         catalog.classify(&retained.topic).key().filter(|key| ShardId::of(key, count) == shard)?;
         let publication =
             Publication::read(&Content::decode(retained.message).ok()?, &retained.key)?;
-        Some(Item::new(Place::of(retained.offset), publication))
+        Some(Item::new(StreamPosition::of(retained.offset), publication))
     });
     let retained = Retained { items: items.collect(), after: page.next, is_last, is_held };
-    Ok((retained, Place::of(page.as_of)))
+    Ok((retained, StreamPosition::of(page.as_of)))
 }
 
 /// Reads the first of these messages again.
@@ -244,6 +244,6 @@ async fn read_again(
         };
         patiently(|| node.cluster.record_gap(shard, missed.clone())).await?;
     }
-    let item = if place == Place::of(offset) { Item::published } else { Item::of_hub };
+    let item = if place == StreamPosition::of(offset) { Item::published } else { Item::of_hub };
     Ok(page.messages.first().and_then(item))
 }

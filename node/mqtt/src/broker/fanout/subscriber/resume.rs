@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_cluster::Error;
 use drover_cluster::hub::session::Session;
 use drover_cluster::wire::subscription::{
-    self, Checkpoint, OpenDelivery, Place, Replay, SavedFilter,
+    self, Checkpoint, OpenDelivery, Replay, SavedFilter, StreamPosition,
 };
 use drover_core::ids::ShardId;
 use drover_core::mutants::{Mutation, is_planted};
@@ -100,7 +100,7 @@ impl Subscriber {
         }
         self.inbox.set_has_qos(self.filters.has_qos());
         let is_stored = |open: &OpenDelivery| {
-            let limit = |shard| ends.get(&shard).copied().unwrap_or(Place::END);
+            let limit = |shard| ends.get(&shard).copied().unwrap_or(StreamPosition::END);
             open.message.as_ref().is_some_and(|address| address.place < limit(address.shard))
         };
         let (due, others): (VecDeque<_>, _) = checkpoint.open.into_iter().partition(is_stored);
@@ -120,11 +120,11 @@ impl Subscriber {
         shards: Vec<ShardId>,
         mut filter: Filter,
         saved: SavedFilter,
-        ends: &BTreeMap<ShardId, Place>,
+        ends: &BTreeMap<ShardId, StreamPosition>,
     ) -> Result<(), Error> {
         let text = Arc::clone(&filter.text);
         let known: BTreeMap<_, _> = saved.starts.iter().copied().collect();
-        let end = |shard: ShardId| ends.get(&shard).copied().unwrap_or(Place::END);
+        let end = |shard: ShardId| ends.get(&shard).copied().unwrap_or(StreamPosition::END);
         // A shard is new to the filter if a change of device types has moved its topics.
         let start =
             |shard: ShardId| known.get(&shard).map_or(end(shard), |start| end(shard).min(*start));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use drover_cluster::Error;
 use drover_cluster::wire::selection::MemberPoll;
-use drover_cluster::wire::subscription::{self, Options, Place, Replay, SHARE};
+use drover_cluster::wire::subscription::{self, Options, Replay, SHARE, StreamPosition};
 use drover_core::ids::{ShardCount, ShardId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -128,7 +128,7 @@ impl Subscriber {
         // A repeated subscription keeps its start, so that its messages are not interrupted.
         let is_new = self.filters.get_mut(&text).map(|old| old.options = options).is_none();
         if is_new {
-            filter.starts = shards.iter().map(|shard| (*shard, Place::END)).collect();
+            filter.starts = shards.iter().map(|shard| (*shard, StreamPosition::END)).collect();
             if is_fed {
                 self.add_tracks(&shards).await?;
             } else if let Some(seats) = seats {
@@ -183,7 +183,7 @@ impl Subscriber {
         Ok(())
     }
 
-    fn begin(&mut self, text: &str, shard: ShardId, place: Place) {
+    fn begin(&mut self, text: &str, shard: ShardId, place: StreamPosition) {
         if let Some(filter) = self.filters.get_mut(text) {
             filter.begin(shard, place);
         }
@@ -197,7 +197,7 @@ impl Subscriber {
     pub(super) async fn ends(
         &self,
         shards: BTreeSet<ShardId>,
-    ) -> Result<BTreeMap<ShardId, Place>, Error> {
+    ) -> Result<BTreeMap<ShardId, StreamPosition>, Error> {
         let mut reads = Vec::new();
         for shard in shards {
             reads.push(async move { Ok((shard, Box::pin(self.node.end(shard)).await?)) });
@@ -219,14 +219,19 @@ impl Subscriber {
         let ends = self.ends(missing).await?;
         feeds.extend(ends.into_iter().map(|(shard, end)| self.node.feed(shard, end)));
         for feed in feeds {
-            self.add_track(Arc::clone(&feed), Place::default(), Place::default());
+            self.add_track(Arc::clone(&feed), StreamPosition::default(), StreamPosition::default());
             feed.attach(&self.inbox);
         }
         Ok(())
     }
 
     /// Adds a track that continues at `from` when it is first asked for a message.
-    pub(super) fn add_track(&mut self, feed: Arc<Feed>, from: Place, resumed: Place) {
+    pub(super) fn add_track(
+        &mut self,
+        feed: Arc<Feed>,
+        from: StreamPosition,
+        resumed: StreamPosition,
+    ) {
         let shard = feed.shard();
         self.inbox.add_lane(shard, from);
         self.tracks.reserve_exact(1);
@@ -252,7 +257,7 @@ impl Subscriber {
             joins.push(async move {
                 let dispatched =
                     Box::pin(patiently(|| cluster.poll_dispatcher(shard, poll.clone()))).await?;
-                Ok::<_, Error>((shard, Place::of(dispatched.cursor)))
+                Ok::<_, Error>((shard, StreamPosition::of(dispatched.cursor)))
             });
         }
         let starts: Vec<_> = stream::iter(joins).buffered(READS_AT_ONCE).try_collect().await?;
@@ -266,7 +271,7 @@ impl Subscriber {
         let groups =
             self.groups.get_or_insert_with(|| Box::new(Groups::new(Arc::clone(&self.inbox))));
         let polls = filter.starts.iter().map(|&(shard, start)| {
-            let cursor = (start != Place::END).then(|| start.offset());
+            let cursor = (start != StreamPosition::END).then(|| start.offset());
             (shard, MemberPoll { cursor, ..poll.clone() })
         });
         groups.join(&self.node.cluster, &filter.text, polls, seats);
