@@ -77,7 +77,7 @@ pub fn parse_value(text: &[u8]) -> Result<Value, Invalid> {
         check_footprint(footprint(text), FOOTPRINT_MAX)?;
     }
     let mut deserializer = serde_json::Deserializer::from_slice(text);
-    let mut numbers = Numbers { text };
+    let mut numbers = NumberTexts { text };
     let value = AnyValue { numbers: &mut numbers }.deserialize(&mut deserializer);
     value.and_then(|value| deserializer.end().map(|()| value)).map_err(|error| Invalid {
         problem: format!("it is not JSON that a twin can hold: {error}"),
@@ -248,11 +248,11 @@ pub fn render_value(value: &Value) -> String {
 }
 
 /// The numbers of a JSON text, in order. The parser turns numbers into doubles, so their digits are read from the text itself.
-struct Numbers<'a> {
+struct NumberTexts<'a> {
     text: &'a [u8],
 }
 
-impl Iterator for Numbers<'_> {
+impl Iterator for NumberTexts<'_> {
     type Item = Value;
 
     /// The parser has just read this number, so the text before it is valid.
@@ -268,7 +268,7 @@ impl Iterator for Numbers<'_> {
     }
 }
 
-impl Numbers<'_> {
+impl NumberTexts<'_> {
     /// Reads the number at the beginning of the text.
     fn read(&mut self) -> Option<Value> {
         let belongs = |byte: &u8| matches!(byte, b'-' | b'+' | b'.' | b'e' | b'E' | b'0'..=b'9');
@@ -297,7 +297,7 @@ fn after_string(text: &[u8]) -> &[u8] {
 
 /// Reads any value. All numbers are visited in the order of the text, so `numbers` and the parser stay at the same number.
 struct AnyValue<'a, 'text> {
-    numbers: &'a mut Numbers<'text>,
+    numbers: &'a mut NumberTexts<'text>,
 }
 
 impl AnyValue<'_, '_> {

@@ -83,7 +83,7 @@ pub(crate) struct Rules {
 
 /// The state of the cluster, as this node knows it.
 #[derive(Clone, Copy)]
-struct Known<'a> {
+struct ClusterView<'a> {
     /// `None` before there is a cluster.
     meta: Option<&'a Meta>,
     trust: &'a Trust,
@@ -127,7 +127,7 @@ impl Authority {
             authenticated.as_ref().or_else(|| peer.filter(|_| is_grpc)?.certificate());
         let presented = Presented { authorization, certificate };
         let (meta, trust) = (self.cluster.meta(), self.cluster.trust());
-        let known = Known { meta: meta.as_deref(), trust: &trust };
+        let known = ClusterView { meta: meta.as_deref(), trust: &trust };
         let token = authorization.and_then(|text| text.strip_prefix(session::SCHEME));
         let mut caller = if let (Some(token), Some(Rule::Policy(_))) = (token, rule(path)) {
             Caller::of_session(&self.cluster, token)?
@@ -147,10 +147,10 @@ impl Rules {
         &self,
         path: &str,
         presented: Presented<'_>,
-        known: Known<'_>,
+        known: ClusterView<'_>,
         now_s: u64,
     ) -> Result<Caller, Status> {
-        let Known { meta, trust } = known;
+        let ClusterView { meta, trust } = known;
         let Some(rule) = rule(path) else {
             return Err(Status::unimplemented(format!("there is no method {path}")));
         };
@@ -377,7 +377,7 @@ mod tests {
         now_s: u64,
     ) -> Result<Caller, Status> {
         let caller =
-            rules().authenticate(path, presented, Known { meta, trust: &trust() }, now_s)?;
+            rules().authenticate(path, presented, ClusterView { meta, trust: &trust() }, now_s)?;
         authorize(&caller, path).map(|()| caller)
     }
 
@@ -489,7 +489,7 @@ mod tests {
         assert!(BootstrapToken::new("short").is_none());
         let rules = Rules { bootstrap: None, ..rules() };
         let presented = Presented { authorization: Some("Bearer "), certificate: None };
-        let known = Known { meta: None, trust: &Trust::default() };
+        let known = ClusterView { meta: None, trust: &Trust::default() };
         let refused =
             rules.authenticate(INITIALIZE, presented, known, NOW_S).expect_err("no token");
         assert_eq!(refused.code(), Code::Unauthenticated);
