@@ -23,7 +23,9 @@
         >Review</button
       >{/if}
   </p>
-  {#if isOpen}{#await import('./PausedWork.svelte') then { default: PausedWork }}<PausedWork resumed={() => asked.again()} />{/await}{/if}
+  {#if isOpen}{#await import('./PausedWork.svelte') then { default: PausedWork }}<PausedWork
+        resumed={() => asked.again()}
+      />{/await}{/if}
 {/if}
 
 <style>
