@@ -138,14 +138,14 @@ dist: release ## build an archive, a Debian package and an OCI image into target
 dist-test: dist ## install and run these packages; needs root
 	deploy/test $(DIST)
 
-bench: clients ## measure the release build for over three hours, write its tables and plots; resumes: make bench ARGS="--stop-after 90m"
+bench: clients ## measure the release build for about 45 minutes, and write its tables; resumes: make bench ARGS="--stop-after 20m"
 	@.ci/setup bench
 	$(RELEASE_BUILD) --bins
 	$(RELEASE)/chaos bench $(ARGS)
 
 # This builds nothing. `make bench` has changed the manual, so a build would give another program, with results of its own.
-bench-long: ## after `make bench`, add the rows of an hour each: recovery, the soak, and 100 million messages
-	$(RELEASE)/chaos bench --only recovery,soak,history $(ARGS)
+bench-long: ## after `make bench`, add the soak: a million devices for an hour
+	$(RELEASE)/chaos bench --only soak $(ARGS)
 
 check: build ## formatting, lints, layers, stable interfaces, licences; edits nothing
 	cargo fmt --all --check

@@ -14,7 +14,6 @@ const scenarios = {
   ...require('./console/audit'),
   ...require('./console/paused'),
   ...require('./console/undelete'),
-  ...require('./console/bench'),
   ...require('./console/dashboards'),
   ...require('./console/data'),
   ...require('./console/files'),

@@ -1,4 +1,4 @@
-//! Gives a new cluster a year of history within minutes (`docs/internals/benchmark-method.md`, "An aged hub").
+//! Gives a new cluster a year of history within minutes, for runs with faults.
 //!
 //! The history is written once, into a store of its own ([`days`]). Each node is then stopped, and gets those records and links to
 //! those files ([`install`]).
@@ -30,7 +30,7 @@ use crate::nodes::backend::Backend;
 
 pub(crate) const YEAR_DAYS: usize = 365;
 /// This many devices have a reading for each hour of the last day.
-pub(crate) const HOURLY_DEVICES: usize = 100;
+const HOURLY_DEVICES: usize = 100;
 pub(crate) const READING: &str = "temperature";
 
 /// The size of a history that ends with yesterday.

@@ -9,14 +9,14 @@ use drover_core::mailbox::Settlement;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::figures::{System, median};
-use super::hub::{DEVICES, SETTLE, SHARDS, fill, start};
+use super::hub::{DEVICES, SHARDS, fill, start};
 use super::{Row, Sitting};
 use crate::amqp::connection::{Connection, Event, Handle};
 use crate::amqp::hub::{self, Message};
-use crate::load::{self, Kind, Payload, Sensor, closed, idle};
+use crate::load::{self, Kind, Payload, Sensor, closed};
 use crate::nodes::Nodes;
 use crate::peers::until_ok;
 
@@ -24,15 +24,10 @@ pub(super) const SENT: [&str; 2] = ["a second, AMQP", "a second, MQTT by TLS"];
 pub(super) const READ: [&str; 2] = ["a second, Event Hubs endpoint", "a second, gRPC"];
 pub(super) const DELAYS: [&str; 2] =
     ["acknowledgement to consumer, p50 ms", "acknowledgement, p50 ms"];
-pub(super) const IDLE_MQTT: &str = "KB a device, MQTT by TLS";
-pub(super) const IDLE_ALONE: &str = "KB a device, AMQP";
-pub(super) const IDLE_SHARED: &str = "KB a device, AMQP on shared connections";
 
 const CONNECTIONS: usize = 100;
 /// The devices together send 1,000 messages a second while consumers wait.
 const PACE: Duration = Duration::from_millis(100);
-/// With this many devices on a connection, its own memory is less than the noise.
-const SHARING: usize = 250;
 const PATIENCE: Duration = Duration::from_mins(2);
 
 pub(super) async fn all(sitting: &mut Sitting) {
@@ -48,19 +43,11 @@ pub(super) async fn all(sitting: &mut Sitting) {
         let result = waiting(sitting).await;
         sitting.note("consumers that wait", result);
     }
-    if sitting.options.wants(Row::AmqpIdle) {
-        for (metric, sharing) in
-            [(IDLE_MQTT, None), (IDLE_ALONE, Some(1)), (IDLE_SHARED, Some(SHARING))]
-        {
-            let result = memory(sitting, metric, sharing).await;
-            sitting.note(metric, result);
-        }
-    }
 }
 
-async fn cluster(devices: usize) -> anyhow::Result<Nodes> {
+async fn cluster() -> anyhow::Result<Nodes> {
     let (nodes, fleet) = start(3, SHARDS).await?;
-    nodes.admin().create_devices(&fleet, 0..devices).await?;
+    nodes.admin().create_devices(&fleet, 0..CONNECTIONS).await?;
     Ok(nodes)
 }
 
@@ -72,7 +59,7 @@ fn add_pairs(sitting: &mut Sitting, row: Row, metrics: [&'static str; 2], runs: 
 }
 
 async fn telemetry(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let mut nodes = cluster(CONNECTIONS).await?;
+    let mut nodes = cluster().await?;
     let plan =
         closed::Plan::new(Kind::Telemetry, CONNECTIONS, 16, sitting.options.short_duration());
     let mut runs = Vec::new();
@@ -95,7 +82,7 @@ async fn consumer(nodes: &Nodes, shard: u32) -> anyhow::Result<Connection> {
 
 /// Reads all shards at once, from their start. Both readers include the time to connect.
 async fn catch_up(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let mut nodes = cluster(CONNECTIONS).await?;
+    let mut nodes = cluster().await?;
     fill(&nodes.fleet(DEVICES), sitting.options.scaled(500_000)).await?;
     let by_grpc = async |shard: u32| {
         let (admin, node, mut count) = (nodes.admin().anew(), shard as usize % nodes.count(), 0);
@@ -133,7 +120,7 @@ type Arrivals = Arc<Mutex<HashMap<Vec<u8>, Instant>>>;
 type Sent = (Vec<u8>, Instant, Instant);
 
 async fn waiting(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let mut nodes = cluster(CONNECTIONS).await?;
+    let mut nodes = cluster().await?;
     let (arrivals, mut consumers) = (Arrivals::default(), JoinSet::new());
     for shard in 0..SHARDS {
         let (mut connection, arrivals) = (consumer(&nodes, shard).await?, Arc::clone(&arrivals));
@@ -145,7 +132,7 @@ async fn waiting(sitting: &mut Sitting) -> anyhow::Result<()> {
     }
     let mut runs = Vec::new();
     for _ in 0..sitting.options.repeats() {
-        let connections = load::amqp::connect(&nodes.fleet_amqp(DEVICES)?, CONNECTIONS, 1).await?;
+        let connections = load::amqp::connect(&nodes.fleet_amqp(DEVICES)?, CONNECTIONS).await?;
         let until = Instant::now() + sitting.options.short_duration();
         let devices = connections.into_iter().enumerate();
         let devices: JoinSet<_> = devices
@@ -191,27 +178,4 @@ fn delays(sent: &[Sent], arrivals: &Arrivals) -> Option<[f64; 2]> {
     });
     let (arrived, acknowledged): (Vec<f64>, Vec<f64>) = delays.collect::<Option<_>>()?;
     Some([median(&arrived)?, median(&acknowledged)?])
-}
-
-/// `sharing` is the number of devices on an AMQP connection, or `None` for MQTT. Each figure has a new cluster, because memory that
-/// was used and freed would hide the growth.
-async fn memory(
-    sitting: &mut Sitting,
-    metric: &'static str,
-    sharing: Option<usize>,
-) -> anyhow::Result<()> {
-    let count = sitting.options.scaled(5_000);
-    let mut nodes = cluster(count).await?;
-    sleep(SETTLE).await;
-    let before = nodes.usage()?.rss_bytes;
-    let _connections = match sharing {
-        None => (idle::connect(&nodes.fleet_tls(DEVICES)?, 0..count).await?.0, Vec::new()),
-        Some(sharing) => {
-            (Vec::new(), load::amqp::connect(&nodes.fleet_amqp(DEVICES)?, count, sharing).await?)
-        }
-    };
-    sleep(SETTLE).await;
-    let grown = nodes.usage()?.rss_bytes.saturating_sub(before);
-    sitting.add(Row::AmqpIdle, System::Drover3, metric, vec![grown as f64 / 1024.0 / count as f64]);
-    nodes.check_alive()
 }

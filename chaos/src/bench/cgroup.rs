@@ -1,4 +1,4 @@
-//! Cgroups with a memory limit or a CPU quota, beneath the cgroup of this process. So all limits of this process still apply.
+//! Cgroups with a CPU quota, beneath the cgroup of this process. So all limits of this process still apply.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,8 +18,7 @@ const PERIOD_US: f64 = 20_000.0;
 const QUOTA_US_MIN: f64 = 1_000.0;
 
 /// Dropping it removes the cgroup, if it is empty.
-pub(super) struct Cgroup {
-    controller: &'static str,
+struct Cgroup {
     parent: PathBuf,
     folder: PathBuf,
     is_v1: bool,
@@ -28,73 +27,27 @@ pub(super) struct Cgroup {
 }
 
 impl Cgroup {
-    /// Creates one with a memory limit, and without swap.
-    pub(super) fn create(bytes: u64) -> anyhow::Result<Self> {
-        let cgroup = Self::of("memory")?;
-        let [limit, swap] = if cgroup.is_v1 {
-            ["memory.limit_in_bytes", "memory.swappiness"]
-        } else {
-            ["memory.max", "memory.swap.max"]
-        };
-        fs::write(cgroup.folder.join(limit), bytes.to_string())?;
-        if cgroup.folder.join(swap).exists() {
-            fs::write(cgroup.folder.join(swap), "0")?;
-        }
-        Ok(cgroup)
-    }
-
-    fn of(controller: &'static str) -> anyhow::Result<Self> {
+    fn create() -> anyhow::Result<Self> {
         let own = fs::read_to_string("/proc/self/cgroup")?;
         let v1 = own.lines().find_map(|line| {
             let (names, path) = line.split_once(':')?.1.split_once(":/")?;
-            names.split(',').any(|name| name == controller).then_some(path)
+            names.split(',').any(|name| name == "cpu").then_some(path)
         });
         let path = v1.or_else(|| own.lines().find_map(|line| line.strip_prefix("0::/")));
         let (is_v1, process) = (v1.is_some(), std::process::id().to_string());
-        let mount = Path::new("/sys/fs/cgroup").join(if is_v1 { controller } else { "" });
+        let mount = Path::new("/sys/fs/cgroup").join(if is_v1 { "cpu" } else { "" });
         let parent = mount.join(path.context("this process has no cgroup")?);
         let folder = parent.join(format!("drover-{process}"));
         fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
-        let mut cgroup = Self { controller, parent, folder, is_v1, sibling: None };
-        if !is_v1 && !cgroup.folder.join(format!("{controller}.max")).exists() {
+        let mut cgroup = Self { parent, folder, is_v1, sibling: None };
+        if !is_v1 && !cgroup.folder.join("cpu.max").exists() {
             let sibling = cgroup.parent.join(format!("chaos-{process}"));
             fs::create_dir(&sibling)?;
             fs::write(cgroup.sibling.insert(sibling).join(PROCESSES), &process)?;
-            fs::write(cgroup.parent.join(CONTROLLERS), format!("+{controller}"))
+            fs::write(cgroup.parent.join(CONTROLLERS), "+cpu")
                 .context("start chaos with `systemd-run --user --scope -p Delegate=yes`")?;
         }
         Ok(cgroup)
-    }
-
-    /// Words before a command that start it in this cgroup.
-    pub(super) fn wrapper(&self) -> Vec<String> {
-        wrapper(&self.folder)
-    }
-
-    /// The memory that the kernel cannot reclaim from the processes.
-    pub(super) fn anonymous_bytes(&self) -> anyhow::Result<u64> {
-        self.read("memory.stat", if self.is_v1 { "rss " } else { "anon " })
-    }
-
-    /// It includes the page cache.
-    pub(super) fn peak_bytes(&self) -> anyhow::Result<u64> {
-        self.read(if self.is_v1 { "memory.max_usage_in_bytes" } else { "memory.peak" }, "")
-    }
-
-    pub(super) fn oom_kills(&self) -> anyhow::Result<u64> {
-        self.read(if self.is_v1 { "memory.oom_control" } else { "memory.events" }, "oom_kill ")
-    }
-
-    /// Waits for the end of its processes.
-    pub(super) async fn remove(self) -> anyhow::Result<()> {
-        remove(&self.folder).await
-    }
-
-    fn read(&self, file: &str, prefix: &str) -> anyhow::Result<u64> {
-        let text = fs::read_to_string(self.folder.join(file))
-            .with_context(|| format!("reading {file}"))?;
-        let value = text.lines().find_map(|line| line.strip_prefix(prefix));
-        Ok(value.with_context(|| format!("{file} lacks {prefix}"))?.parse()?)
     }
 }
 
@@ -103,7 +56,7 @@ impl Drop for Cgroup {
         // A step fails if there is nothing to undo.
         fs::remove_dir(&self.folder).ok();
         if let Some(sibling) = &self.sibling {
-            fs::write(self.parent.join(CONTROLLERS), format!("-{}", self.controller)).ok();
+            fs::write(self.parent.join(CONTROLLERS), "-cpu").ok();
             fs::write(self.parent.join(PROCESSES), std::process::id().to_string()).ok();
             fs::remove_dir(sibling).ok();
         }
@@ -118,7 +71,7 @@ pub(super) struct Quotas {
 
 impl Quotas {
     pub(super) fn create(nodes: usize) -> anyhow::Result<Self> {
-        let all = Cgroup::of("cpu").context("cannot create a cgroup with a CPU quota")?;
+        let all = Cgroup::create().context("cannot create a cgroup with a CPU quota")?;
         // Each node weighs as much as a process beside them.
         let (file, weight) = if all.is_v1 { ("cpu.shares", 1024) } else { ("cpu.weight", 100) };
         fs::write(all.folder.join(file), (weight * nodes).to_string())?;
@@ -165,10 +118,11 @@ impl Quotas {
         for folder in &self.folders {
             remove(folder).await?;
         }
-        self.all.remove().await
+        remove(&self.all.folder).await
     }
 }
 
+/// Words before a command that start it in a cgroup.
 fn wrapper(folder: &Path) -> Vec<String> {
     let file = folder.join(PROCESSES).display().to_string();
     ["sh", "-c", r#"echo $$ > "$0" && exec "$@""#, file.as_str()].map(str::to_owned).to_vec()

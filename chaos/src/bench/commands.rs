@@ -1,25 +1,18 @@
-//! Measures commands and methods: latency end to end, one call to ten thousand devices, and full mailboxes of offline devices.
+//! Measures commands and methods: latency end to end, and one call to ten thousand devices.
 
-use std::time::Duration;
-
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::figures::System;
-use super::hub::{SETTLE, SHARDS, rss_of_restarted_with, start};
+use super::hub::{SETTLE, SHARDS, start};
 use super::{Row, Sitting};
 use crate::load::recipients::{Listening, Recipients};
 use crate::load::{commands, methods};
-use crate::nodes::Nodes;
-use crate::process::disk_bytes;
 
 /// Well below a hub's capacity, because this row measures latency.
 const COMMANDS_A_SECOND: u32 = 200;
 const RECIPIENTS: usize = 100;
 const CALLERS: usize = 64;
 const FAN_OUT: usize = 10_000;
-const MAILBOXES: usize = 1_000;
-const DEPTH: usize = 1_000;
-const SMALL_CACHE: &str = "8MiB";
 
 pub(super) async fn all(sitting: &mut Sitting) {
     let one_node = (1, 0, System::Drover1);
@@ -38,10 +31,6 @@ pub(super) async fn all(sitting: &mut Sitting) {
     if sitting.options.wants(Row::FanOut) {
         let result = fan_out(sitting).await;
         sitting.note("fan-out", result);
-    }
-    if sitting.options.wants(Row::Mailboxes) {
-        let result = mailboxes(sitting).await;
-        sitting.note("mailboxes", result);
     }
 }
 
@@ -112,55 +101,4 @@ async fn fan_out(sitting: &mut Sitting) -> anyhow::Result<()> {
     sitting.add(Row::FanOut, drover, "s to the last durable", vec![times.queued.as_secs_f64()]);
     sitting.add(Row::FanOut, drover, "s to the last PUBACK", vec![times.taken.as_secs_f64()]);
     nodes.check_alive()
-}
-
-async fn mailboxes(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let devices = sitting.options.scaled(MAILBOXES);
-    let patience = Duration::from_secs(if sitting.options.quick { 15 } else { 300 });
-    let (mut nodes, fleet) = start(3, SHARDS).await?;
-    nodes.admin().create_devices(&fleet, 0..devices).await?;
-    let before = Memory::of(&mut nodes).await?;
-    let empty = disk_bytes(nodes.folder()).await?;
-    let backends = nodes.admin().backends();
-    let begin = Instant::now();
-    let until = begin + patience;
-    let filled = commands::fill(&fleet, &backends, devices, DEPTH, until).await?;
-    let queued = (filled.mailboxes * DEPTH) as f64;
-    let rate = queued / begin.elapsed().as_secs_f64();
-    sleep(SETTLE).await;
-    let disk = disk_bytes(nodes.folder()).await?.saturating_sub(empty) as f64;
-    let after = Memory::of(&mut nodes).await?;
-    let drover = System::Drover3;
-    let full = vec![filled.mailboxes as f64];
-    sitting.add(Row::Mailboxes, drover, "mailboxes with 1,000 commands each", full);
-    sitting.add(Row::Mailboxes, drover, "commands a second into them", vec![rate]);
-    sitting.add(Row::Mailboxes, drover, "commands sent again", vec![filled.again as f64]);
-    for (metric, bytes) in [
-        ("MiB RSS of a restarted node, before", before.default),
-        ("MiB RSS of a restarted node, after", after.default),
-        ("MiB RSS with small caches, before", before.small_caches),
-        ("MiB RSS with small caches, after", after.small_caches),
-    ] {
-        sitting.add(Row::Mailboxes, drover, metric, vec![bytes / f64::from(1 << 20)]);
-    }
-    let per_command = disk / queued / nodes.count() as f64;
-    sitting.add(Row::Mailboxes, drover, "bytes of disk a command and replica", vec![per_command]);
-    nodes.check_alive()
-}
-
-/// RSS of a restarted node in bytes. Stored data fills caches up to their limit; with small caches, any other growth shows.
-struct Memory {
-    default: f64,
-    small_caches: f64,
-}
-
-impl Memory {
-    /// Leaves the node with its default settings.
-    async fn of(nodes: &mut Nodes) -> anyhow::Result<Self> {
-        let small = ["DROVER_STORAGE__CACHE", "DROVER_STORAGE__MEMTABLES"]
-            .map(|key| (key.to_owned(), SMALL_CACHE.to_owned()));
-        let small_caches = rss_of_restarted_with(nodes, small.to_vec()).await?;
-        let default = rss_of_restarted_with(nodes, Vec::new()).await?;
-        Ok(Self { default, small_caches })
-    }
 }

@@ -9,8 +9,7 @@ use anyhow::{bail, ensure};
 use tokio::time::sleep;
 
 use super::figures::System;
-use super::hub::{DEVICES, SHARDS, until_spread};
-use super::sealing::{SEALED_MESSAGES, counter};
+use super::hub::{DEVICES, SEALED_MESSAGES, SHARDS, counter, until_spread};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::{Kind, Payload, Report, closed, idle, open};
@@ -30,18 +29,13 @@ pub(super) const UNANSWERED: &str = "requests without an answer, all runs";
 const PAYLOAD: Payload = Payload::Random(200);
 const WARM_UP: Duration = Duration::from_secs(1);
 
-const TURNS: Load =
-    Load { kind: Kind::Telemetry, connections: 100, window: 1, rate: None, is_lasting: false };
-const FLEET: Load = Load { connections: 2_000, ..TURNS };
-const BURSTS: Load = Load { window: 16, ..TURNS };
+const FEW: Load = Load { kind: Kind::Telemetry, connections: 100, rate: None, is_lasting: false };
 
-/// What the clients do.
+/// What the clients do. In a closed loop, each connection has one request in flight.
 #[derive(Clone, Copy)]
 struct Load {
     kind: Kind,
     connections: usize,
-    /// Requests in flight on each connection of a closed loop.
-    window: u16,
     /// Requests a second of an open loop.
     rate: Option<u32>,
     /// Whether it runs for minutes, in which Drover seals.
@@ -49,18 +43,13 @@ struct Load {
 }
 
 pub(super) async fn all(sitting: &mut Sitting) {
-    use System::{Drover1, Drover3, Etcd, Nats, NoDelay, OneGroup};
-    // The systems of a claim are neighbours, so that their turns are close in time.
+    use System::{Drover3, Etcd, Nats};
     for (row, load, systems) in [
-        (Row::Fleet, FLEET, &[Nats, Drover3][..]),
-        (Row::Lasting, Load { is_lasting: true, ..FLEET }, &[Nats, Drover3, OneGroup, Drover1][..]),
-        (Row::Turns, TURNS, &[Nats, Drover3][..]),
-        (Row::Telemetry, BURSTS, &[Nats, Drover3, Etcd, Drover1][..]),
-        (Row::Single, Load { connections: 1, ..TURNS }, &[Drover3, Etcd][..]),
-        (Row::Latency, Load { rate: Some(1_000), ..TURNS }, &[Nats, NoDelay, Drover3][..]),
-        (Row::Reported, Load { kind: Kind::Reported, ..TURNS }, &[Drover3, Etcd][..]),
+        (Row::Lasting, Load { connections: 2_000, is_lasting: true, ..FEW }, [Nats, Drover3]),
+        (Row::Latency, Load { rate: Some(1_000), ..FEW }, [Nats, Drover3]),
+        (Row::Reported, Load { kind: Kind::Reported, ..FEW }, [Drover3, Etcd]),
     ] {
-        for (system, turns) in take_turns(sitting, row, load, systems).await {
+        for (system, turns) in take_turns(sitting, row, load, &systems).await {
             let runs = |value: fn(&Turn) -> f64| -> Vec<f64> { turns.iter().map(value).collect() };
             sitting.add(row, system, RATE, runs(|turn| turn.report.per_second));
             sitting.add(row, system, SECONDS, runs(|turn| turn.report.seconds));
@@ -73,10 +62,6 @@ pub(super) async fn all(sitting: &mut Sitting) {
             add_losses(sitting, row, system, &turns);
         }
     }
-}
-
-pub(super) fn is_ours(system: System) -> bool {
-    matches!(system, System::Drover1 | System::Drover3 | System::NoDelay | System::OneGroup)
 }
 
 /// Adds sums, because a median would hide one bad run.
@@ -98,9 +83,8 @@ async fn take_turns(
     systems: &[System],
 ) -> Vec<(System, Vec<Turn>)> {
     let options = sitting.options.clone();
-    let is_wanted = |system: &&System| {
-        options.wants(row) && (!options.alone || is_ours(**system)) && options.includes(**system)
-    };
+    let is_wanted =
+        |system: &&System| options.wants(row) && (!options.alone || **system == System::Drover3);
     let mut taken: Vec<_> =
         systems.iter().filter(is_wanted).map(|system| (*system, Vec::new())).collect();
     let duration = if load.is_lasting { options.long_duration() } else { options.duration() };
@@ -130,9 +114,9 @@ struct Turn {
 }
 
 async fn turn(system: System, load: Load, duration: Duration) -> anyhow::Result<Turn> {
-    let Load { kind, connections, window, rate, is_lasting } = load;
+    let Load { kind, connections, rate, is_lasting } = load;
     let (mut target, fleet) = Target::start(system, connections, is_lasting).await?;
-    let plan = closed::Plan::new(kind, connections, window, duration);
+    let plan = closed::Plan::new(kind, connections, 1, duration);
     let plan = closed::Plan { payload: PAYLOAD, warm_up: WARM_UP, ..plan };
     let mut turn = if let (System::Etcd, Target::Other(peer)) = (system, &target) {
         target.meter(duration, etcd::puts(peer, &plan)).await?
@@ -167,7 +151,7 @@ enum Target {
 impl Target {
     /// Starts a system that is ready for this many devices.
     async fn start(system: System, devices: usize, seals: bool) -> anyhow::Result<(Self, Fleet)> {
-        if is_ours(system) {
+        if system == System::Drover3 {
             let mut setup = NodeSetup::default();
             if seals {
                 // Sealing stops pausing once it is a span behind. It can still lag on full cores, so the row reports the share that was sealed.
@@ -175,9 +159,7 @@ impl Target {
                     .with("DROVER_STORAGE__SEAL_AFTER", "1s")
                     .with("DROVER_STORAGE__SEGMENT_SPAN", "15s");
             }
-            let setup = if system == System::NoDelay { setup.without_delay() } else { setup };
-            let count = if system == System::Drover1 { 1 } else { 3 };
-            let nodes = Nodes::start_in(vec![setup; count], SHARDS, system.groups()).await?;
+            let nodes = Nodes::start_at(vec![setup; 3], SHARDS).await?;
             let fleet = nodes.fleet(DEVICES);
             nodes.admin().create_devices(&fleet, 0..devices).await?;
             until_spread(&nodes).await?;

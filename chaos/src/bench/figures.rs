@@ -1,66 +1,36 @@
 //! The figures that a benchmark collects: the median of several runs, and the runs themselves.
 
-use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use super::Row;
 
 /// The system under test.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum System {
     /// Three nodes.
     Drover3,
     Drover1,
-    /// Three nodes with one Raft group.
-    OneGroup,
-    /// The nodes of the row with `storage.commit_delay` at 0.
-    NoDelay,
-    /// Three nodes without users, scopes and notifications.
-    Unused,
-    /// The build that `--baseline` names.
-    Baseline,
-    /// Three nodes with the last day of the aged hub.
-    OneDay,
     /// mosquitto, and PostgreSQL with one `COPY` a second.
     Reference,
-    /// An append to a file and an fsync for each message.
-    Append,
     Mosquitto,
     /// Three nodes, its default: no fsync before an acknowledgement.
     Nats,
     /// Three nodes.
     Etcd,
-    /// In one process, over files.
-    DuckDb,
     Postgres,
-    /// Three processes.
-    Nginx,
 }
 
 impl System {
-    /// The Raft groups of its cluster; `None` for the hub's default.
-    pub fn groups(self) -> Option<u32> {
-        (self == Self::OneGroup).then_some(1)
-    }
-
     pub fn name(self) -> &'static str {
         match self {
             Self::Drover3 => "Drover, 3 nodes",
             Self::Drover1 => "Drover, 1 node",
-            Self::OneGroup => "Drover, 3 nodes, 1 group",
-            Self::Unused => "Drover, control room unused",
-            Self::Baseline => "Drover, earlier build",
-            Self::OneDay => "Drover, one day old",
-            Self::NoDelay => "Drover, commit delay 0",
             Self::Reference => "mosquitto and PostgreSQL",
-            Self::Append => "append and fsync",
             Self::Mosquitto => "mosquitto",
             Self::Nats => "NATS, 3 replicas, default sync",
             Self::Etcd => "etcd, 3 nodes",
-            Self::DuckDb => "DuckDB",
             Self::Postgres => "PostgreSQL",
-            Self::Nginx => "nginx, 3 processes",
         }
     }
 }
@@ -82,6 +52,8 @@ pub struct Figures {
     pub failures: Vec<String>,
     /// The processor, and then how much the machine itself varies.
     pub machine: Vec<String>,
+    /// The other systems that were measured, each with its version.
+    pub peers: Vec<String>,
     /// The SVG of a finished soak.
     pub plot: Option<String>,
 }
@@ -100,11 +72,6 @@ impl Figures {
 
     pub fn get(&self, row: Row, system: System, metric: &str) -> Option<f64> {
         self.find(row, system, metric).map(|figure| figure.median)
-    }
-
-    /// The largest value of any run.
-    pub fn most(&self, row: Row, system: System, metric: &str) -> Option<f64> {
-        self.find(row, system, metric)?.runs.iter().copied().reduce(f64::max)
     }
 
     /// The ratio of two systems that took turns: the median of the ratios of their rounds, in which the machine's drift cancels.
@@ -165,8 +132,8 @@ mod tests {
     fn systems_are_compared_round_by_round() {
         let mut figures = Figures::default();
         // The machine became twice as fast between the two turns of the second round.
-        figures.add(Row::Fleet, System::Drover3, "rate", vec![3.0, 3.0, 6.0]);
-        figures.add(Row::Fleet, System::Nats, "rate", vec![1.0, 2.0, 2.0]);
-        assert_eq!(figures.ratio(Row::Fleet, "rate", System::Drover3, System::Nats), Some(3.0));
+        figures.add(Row::Latency, System::Drover3, "rate", vec![3.0, 3.0, 6.0]);
+        figures.add(Row::Latency, System::Nats, "rate", vec![1.0, 2.0, 2.0]);
+        assert_eq!(figures.ratio(Row::Latency, "rate", System::Drover3, System::Nats), Some(3.0));
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-pub(super) const DEVICES_PER_GATEWAY: usize = 100;
+const DEVICES_PER_GATEWAY: usize = 100;
 
 /// The tags and the desired properties of a device.
 pub(super) fn twin(number: usize) -> (String, String) {

@@ -1,50 +1,36 @@
-//! Measures every claim about speed and memory on one machine, beside mosquitto, NATS and etcd.
+//! Measures speed, memory and disk use on one machine, beside mosquitto, NATS, etcd and PostgreSQL.
 //!
 //! Absolute figures depend on the machine; the ratios are the claim. If a row cannot be measured, the results say why and the run
 //! continues: nothing here fails a build. [`figures`] collects medians, [`noise`] measures the machine itself, and [`results`] saves
-//! both after each row. [`claims`] has the targets, [`pages`] and [`plots`] publish them, and the other files measure.
+//! both after each row. [`claims`] has the targets, [`pages`] publishes them, and the other files measure.
 
-mod actors;
-mod aged;
 mod amqp;
-mod analysis;
 mod beside;
 mod broker;
 mod cgroup;
 mod claims;
 mod commands;
 mod compare;
-mod console;
-mod control_room;
 mod day;
-mod definitions;
-mod expansion;
 pub mod figures;
-mod firmware;
+mod herd;
+mod history;
 mod https;
 mod hub;
 mod incidents;
 mod input;
-mod jobs;
-mod members;
 mod modbus;
 mod noise;
 mod pages;
-mod plants;
-mod plots;
-mod queries;
-mod read_ahead;
 mod recovery;
-mod registrations;
 mod results;
 mod rules;
-mod scale;
 mod scaling;
-mod sealing;
+mod sealed_route;
 mod site;
 mod soak;
-mod surge;
 
+use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -58,174 +44,61 @@ use tokio::time::{Instant, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::nodes::program;
+use crate::peers::{etcd, mosquitto, nats, postgres};
 use figures::{Figures, System};
 use results::{Results, Run};
 
-/// Rows that share a cluster, and so are always measured together.
-const TOGETHER: [&[Row]; 3] = [
-    &[Row::Offline, Row::Restart, Row::Growth],
-    &[Row::Grow, Row::Shrink],
-    &[Row::Queries, Row::Overview],
-];
-
-/// These take about an hour each, so they run only if `--only` names them.
-const ON_REQUEST: [Row; 3] = [Row::History, Row::Recovery, Row::Soak];
-
 /// The benchmarks, in the order in which they run. The page of results quotes their descriptions.
+///
+/// Together they should take at most 45 minutes. The soak takes over an hour, so it runs only if `--only` names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Row {
     /// An ordinary day: the cost of a message when 10,000 sensors send 1,000 a second to one node, and to mosquitto and PostgreSQL.
     Day,
-    /// The ordinary day with ten rules and a webhook.
-    DayRules,
-    /// With rules and webhook at 167 messages a second.
-    DaySlow,
-    /// With rules and webhook on three nodes, at 1,000 messages a second.
-    DayCluster,
-    /// One message a second with a rule, a route, a contact and a session, beside an append and fsync.
-    Trickle,
-    /// The p99 of an acknowledgement on three nodes without a commit delay, with ten rules and with none.
-    RulesLatency,
-    /// Telemetry, 2,000 connections, one message in flight each.
-    Fleet,
-    /// The load of `fleet` for five minutes, while the nodes seal.
+    /// Telemetry of 2,000 devices with one message in flight each, for five minutes, while the nodes seal.
     Lasting,
-    /// Telemetry, 100 connections, window 16.
-    Telemetry,
-    /// Telemetry, 100 connections, one message in flight each.
-    Turns,
-    /// Telemetry, one connection, one message in flight.
-    Single,
     /// Latency and CPU per message at 1,000 messages a second, open loop.
     Latency,
     /// Patches of reported properties, 100 connections.
     Reported,
     /// Memory of connected devices that send nothing.
     Idle,
-    /// 10,000 connections with an actor each: memory, idle CPU, throughput and failover, beside `--baseline`.
-    Actors,
-    /// Memory of registered devices that are not connected.
-    Offline,
-    /// CPU of a cluster that does nothing.
-    IdleCpu,
     /// From SIGKILL of a leader to the next acknowledgement.
     Failover,
-    /// Restart of a node with much stored data.
-    Restart,
-    /// CPU per message with more devices and with more stored messages; disk per message.
-    Growth,
     /// Commands at 200 a second: time until the device has one, and until a back end knows that it was completed.
     Commands,
     /// Direct methods, 64 callers, 100 devices.
     Methods,
     /// One call that sends a command to 10,000 connected devices.
     FanOut,
-    /// 1,000 commands in the mailbox of each of 1,000 offline devices: time, disk, memory.
-    Mailboxes,
     /// 10,000 devices connect to one node by TLS, and the node is killed: time and memory until all have reconnected.
     Herd,
-    /// 20,000 connections, or as many as the limit on open files allows, publish as fast as they can: throughput, and losses.
-    Overload,
-    /// Three times the load that three nodes can take, during which 10,000 devices reconnect at once.
-    Surge,
-    /// From three nodes to five under load: replicas copied, time, throughput meanwhile.
-    Grow,
-    /// From five nodes to three, likewise.
-    Shrink,
-    /// From one node to nine under load, with default settings: losses, and how evenly the nodes are loaded.
-    Expansion,
-    /// Telemetry on three, six and nine nodes with 0.15 cores each, with ten rules and with none.
+    /// Telemetry with ten rules on three, six and nine nodes with 0.15 cores each.
     Scaling,
-    /// From three such nodes to six under load: throughput with ten rules, before and after.
-    ScaleOut,
-    /// 10,000 definitions: a change of one, and the start of a node.
-    Definitions,
-    /// Fleet queries over 100,000 devices, and what their index costs.
-    Queries,
-    /// A job that patches 100,000 twins, and telemetry meanwhile.
-    Jobs,
-    /// Telemetry into six shards while older messages become segments.
-    Sealing,
     /// A new route reads a million messages: from one segment in each shard, and unsealed.
     SealedRoute,
     /// Bytes per sealed message: of 1,000 devices with three kinds of bodies, and of nine devices over four weeks.
     Storage,
-    /// Questions about a week of readings, and what they cost the devices.
-    Analysis,
-    /// A week of one device among 100 million messages.
-    History,
     /// A week of one of 100 devices by hour in SQL, beside PostgreSQL.
     Week,
     /// The chart of a year, and that of a week.
     Year,
-    /// Queries when 5 % of the devices deliver a day late, and when none does.
-    Late,
-    /// `drover import readings` for a week of 100 devices, beside PostgreSQL's COPY.
-    Import,
-    /// SQL over the fleet beside PostgreSQL: the last day of 8 million imported readings, and the last hour of live data.
-    Recent,
-    /// One node with 512 MB: 1,000 devices, ten rules, history, the console's calls and SQL.
-    Small,
     /// Telemetry with 100 varied rules, including their time to catch up.
     Rules,
-    /// Single rules: command latency, failover, tests on stored messages, memory.
-    RuleEngine,
-    /// CPU of 1,000 assets with ten members each, beside that of storing the members' messages.
-    Assets,
-    /// Rules across devices: time from a tank's acknowledgement to its pump's command.
-    Targets,
-    /// Telemetry with three formulas, and with none.
-    Formulas,
-    /// Log entries and CPU of an idle hub: without assets, with one, and after its deletion.
-    NoAssets,
     /// 200 Modbus hosts with 50 values, polled every second: skipped polls, CPU beside MQTT, and the time until a setpoint is written.
     Modbus,
-    /// Time until the console shows a fleet of 100,000 devices, and its download size.
-    Overview,
-    /// The console in Chromium: 20 live charts, 50 consoles at rest.
-    Console,
-    /// A map of 10,000 devices in Chromium: its longest task while it loads, pans and zooms.
-    Map,
-    /// Telemetry and logins with users, scopes and notifications: beside a cluster without them, and beside `--baseline`.
-    ControlRoom,
-    /// 10,000 devices register by keys over MQTT with TLS and then connect, beside connects alone.
-    Registrations,
-    /// Planned moves of leaders: latency of the messages that wait for one.
-    Handover,
     /// Telemetry by single HTTPS requests over 100 kept connections, and MQTT with one message in flight.
     Https,
-    /// 48 callers read twins by JSON, and by gRPC.
-    Json,
     /// Telemetry over AMQP and over MQTT, both by TLS: 100 connections, window 16.
     Amqp,
     /// Consumers read 500,000 stored messages at the Event Hubs endpoint, and by gRPC.
     CatchUp,
     /// From a device's acknowledgement to a waiting Event Hubs consumer, at 1,000 messages a second.
     Consumer,
-    /// Memory of 5,000 idle devices: by MQTT, by AMQP, and by AMQP on shared connections.
-    AmqpIdle,
-    /// 10,000 devices download 1 MB each by TLS, from three nodes and from nginx, and the latency of telemetry meanwhile.
-    Downloads,
-    /// Memory of a node with a campaign in which 100,000 devices wait.
-    Campaign,
-    /// Memory of the nodes while an image of 2 GB is uploaded and served.
-    Image,
     /// 100 devices publish on their own topics, with and without a persistent subscriber, beside Azure's dialect and NATS.
     Owned,
-    /// The loads of `owned` with 100,000 offline sessions that have subscribed to their topics.
-    Sessions,
-    /// Telemetry as JSON, CBOR and Sparkplug B.
-    Decoders,
-    /// One publisher and 5,000 subscribers at one node, beside mosquitto.
-    Broadcast,
-    /// Memory of 10,000 idle devices: in Azure's dialect, and at the broker with and without three filters.
-    Filters,
-    /// A million retained messages: memory, a subscription to all, and the latency of telemetry meanwhile.
-    Retained,
-    /// 10,000 devices with a year of history: start, charts, backups, and a node that is away, paused or replaced.
-    Aged,
-    /// 24,000 real devices on nodes with CPU quotas: time until normal after a kill, a pause, starved nodes, or a reconnect of all.
+    /// 24,000 real devices on nodes with CPU quotas: time until normal after a node is killed.
     Recovery,
     /// A million registered devices, and real ones that use half the machine for an hour: whether all levels off, and survives a kill.
     Soak,
@@ -240,12 +113,6 @@ impl Row {
         let help = self.to_possible_value().and_then(|it| it.get_help().map(ToString::to_string));
         help.unwrap_or_default() + "."
     }
-
-    /// This row, and those that share its cluster.
-    fn with_others(self) -> Vec<Self> {
-        let together = TOGETHER.into_iter().find(|rows| rows.contains(&self));
-        together.map_or_else(|| vec![self], <[Self]>::to_vec)
-    }
 }
 
 #[derive(Debug, Clone, Args)]
@@ -257,21 +124,18 @@ pub struct Options {
     /// Measure only these rows, and replace their saved results.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Row>,
-    /// Start no row after this time, such as `90m`. The next call continues.
+    /// Start no row after this time, such as `20m`. The next call continues.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     stop_after: Option<Duration>,
-    /// A row that takes longer fails, so that the others still run. `history`, `recovery` and `soak` have no limit.
-    #[arg(long, value_name = "TIME", default_value = "45m", value_parser = humantime::parse_duration)]
+    /// A row that takes longer fails, so that the others still run. `recovery` and `soak` have no limit.
+    #[arg(long, value_name = "TIME", default_value = "20m", value_parser = humantime::parse_duration)]
     row_limit: Duration,
     /// Write the results into the manual and the README even if rows are missing.
     #[arg(long, conflicts_with = "quick")]
     publish: bool,
-    /// Leave mosquitto, NATS and etcd out, and in the row `analysis` also DuckDB and PostgreSQL.
+    /// Leave mosquitto, NATS, etcd and PostgreSQL out.
     #[arg(long)]
     alone: bool,
-    /// Let only these systems take turns in the rows from `day` to `reported`.
-    #[arg(long, value_enum, value_delimiter = ',')]
-    systems: Vec<System>,
     /// Length of a run. Some rows use a multiple of it.
     #[arg(long, default_value_t = 8, default_value_if("quick", "true", "2"))]
     #[arg(value_parser = value_parser!(u16).range(1..))]
@@ -284,17 +148,10 @@ pub struct Options {
     #[arg(long, default_value_t = 100, default_value_if("quick", "true", "10"))]
     #[arg(value_parser = value_parser!(u16).range(1..=100))]
     percent: u16,
-    /// Hours of stored messages in the rows `analysis`, `history`, `week` and `import`.
+    /// Hours of stored messages in the row `week`.
     #[arg(long, default_value_t = 168, default_value_if("quick", "true", "3"))]
     #[arg(value_parser = value_parser!(u16).range(1..=168))]
     hours: u16,
-    /// History on each node in the row `aged`, before `--percent` applies.
-    #[arg(long, default_value_t = 8, value_parser = value_parser!(u16).range(1..=300))]
-    gigabytes: u16,
-    /// Seconds for which a node is down in the row `aged`. It is paused for as long, but at most for a minute.
-    #[arg(long, default_value_t = 600, default_value_if("quick", "true", "10"))]
-    #[arg(value_parser = value_parser!(u16).range(1..))]
-    outage: u16,
     /// Length of the row `soak`.
     #[arg(long, default_value_t = 60, default_value_if("quick", "true", "2"))]
     #[arg(value_parser = value_parser!(u16).range(1..=1200))]
@@ -302,21 +159,15 @@ pub struct Options {
     /// Connected devices, whatever `--percent` says. By default `recovery` has 24,000, and `soak` as many as use half the machine.
     #[arg(long, value_parser = value_parser!(u32).range(100..=1_000_000))]
     connected: Option<u32>,
-    /// Cores of a node "at 50 %" in the row `recovery`. By default twice what the calm leader of one group uses, with `--baseline` if given.
+    /// Cores of a node "at 50 %" in the row `recovery`. By default twice what the calm leader of one group uses.
     #[arg(long, value_name = "CORES")]
     quota: Option<f64>,
-    /// Run only these cases of the row `recovery`.
-    #[arg(long, value_enum, value_delimiter = ',')]
+    /// The disturbances in the row `recovery`.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "killed-50")]
     cases: Vec<recovery::Case>,
     /// In the row `soak`, apply all 100 rules to each connected device, instead of the ten of its site.
     #[arg(long)]
     all_rules: bool,
-    /// In the rows from `day` to `day-cluster`, keep the default times of sealing, so that the run ends before it starts.
-    #[arg(long)]
-    unsealed: bool,
-    /// An earlier release build of `drover`, which takes turns with this one in `actors`, `control-room` and the rows before `fleet`.
-    #[arg(long, value_name = "PROGRAM")]
-    baseline: Option<PathBuf>,
     /// Folder for the samples, the plot and the logs of the row `soak`, and for the logs of the last run of `recovery`.
     #[arg(long, default_value = "target/soak")]
     samples: PathBuf,
@@ -325,14 +176,6 @@ pub struct Options {
 impl Options {
     fn wants(&self, row: Row) -> bool {
         self.only.contains(&row)
-    }
-
-    fn wants_any(&self, rows: &[Row]) -> bool {
-        rows.iter().any(|row| self.wants(*row))
-    }
-
-    fn includes(&self, system: System) -> bool {
-        self.systems.is_empty() || self.systems.contains(&system)
     }
 
     fn duration(&self) -> Duration {
@@ -363,22 +206,14 @@ impl Options {
 
     /// The options that change a figure.
     fn line(&self) -> String {
-        let Self { seconds, repeats, percent, hours, gigabytes, outage, minutes, .. } = self;
-        let flags = [
-            (self.alone, " --alone"),
-            (!self.systems.is_empty(), " --systems …"),
-            (!self.cases.is_empty(), " --cases …"),
-            (self.all_rules, " --all-rules"),
-            (self.unsealed, " --unsealed"),
-            (self.baseline.is_some(), " --baseline …"),
-        ];
+        let Self { seconds, repeats, percent, hours, minutes, .. } = self;
+        let flags = [(self.alone, " --alone"), (self.all_rules, " --all-rules")];
         let flags = flags.map(|(is_set, flag)| if is_set { flag } else { "" }).concat();
         let connected =
             self.connected.map(|count| format!(" --connected {count}")).unwrap_or_default();
         let quota = self.quota.map(|cores| format!(" --quota {cores}")).unwrap_or_default();
         format!(
-            "--seconds {seconds} --repeats {repeats} --percent {percent} --hours {hours} --gigabytes {gigabytes} \
-             --outage {outage} --minutes {minutes}{connected}{quota}{flags}"
+            "--seconds {seconds} --repeats {repeats} --percent {percent} --hours {hours} --minutes {minutes}{connected}{quota}{flags}"
         )
     }
 }
@@ -392,14 +227,12 @@ pub async fn measure(options: Options) -> anyhow::Result<String> {
         due.clone_from(&options.only);
     }
     eprintln!("bench: {} rows are due; the results are in {}", due.len(), folder.display());
-    while let Some(&row) = due.first() {
+    for row in due {
         if options.stop_after.is_some_and(|limit| begun.elapsed() >= limit) {
             break;
         }
-        let rows = row.with_others();
-        due.retain(|other| !rows.contains(other));
-        let run = Sitting::run(Options { only: rows, ..options.clone() }).await;
-        eprintln!("bench: {} took {}", pages::names(&run.rows), pages::took(run.seconds));
+        let run = Sitting::run(row, options.clone()).await;
+        eprintln!("bench: {} took {}", row.name(), pages::took(run.seconds));
         for failure in &run.figures.failures {
             eprintln!("bench: failed: {failure}");
         }
@@ -437,21 +270,42 @@ async fn identify(options: &Options) -> anyhow::Result<(PathBuf, String)> {
     Ok((format!("target/bench/{hash:016x}{ending}").into(), format!("{warning}{revision}")))
 }
 
-/// Collects the figures of the rows in `options.only`.
+/// The names and versions of the other systems that have figures.
+async fn peers(figures: &Figures) -> anyhow::Result<Vec<String>> {
+    let systems: BTreeSet<System> = figures.measured.iter().map(|figure| figure.system).collect();
+    let mut peers = Vec::new();
+    for system in systems {
+        match system {
+            System::Drover3 | System::Drover1 => {}
+            System::Reference => {
+                peers.push(mosquitto::version().await?);
+                peers.push(postgres::version().await?);
+            }
+            System::Mosquitto => peers.push(mosquitto::version().await?),
+            System::Nats => peers.push(nats::version().await?),
+            System::Etcd => peers.push(etcd::version().await?),
+            System::Postgres => peers.push(postgres::version().await?),
+        }
+    }
+    Ok(peers)
+}
+
+/// Collects the figures of the one row in `options.only`.
 struct Sitting {
     options: Options,
     figures: Figures,
 }
 
 impl Sitting {
-    /// Measures the machine's noise, and then the rows.
-    async fn run(options: Options) -> Run {
+    /// Measures the machine's noise, and then the row.
+    async fn run(row: Row, options: Options) -> Run {
+        let options = Options { only: vec![row], ..options };
         let (mut sitting, begun) = (Self { options, figures: Figures::default() }, Instant::now());
         match noise::measure(sitting.options.repeats()).await {
             Ok(lines) => sitting.figures.machine.extend(lines),
             Err(error) => sitting.figures.failed("machine", &error),
         }
-        let is_limited = !sitting.options.wants_any(&ON_REQUEST);
+        let is_limited = !matches!(row, Row::Recovery | Row::Soak);
         let limit = if is_limited { sitting.options.row_limit } else { Duration::MAX };
         let ended = timeout(limit, AssertUnwindSafe(Box::pin(sitting.all())).catch_unwind()).await;
         let Self { options, mut figures } = sitting;
@@ -460,12 +314,11 @@ impl Sitting {
             Ok(Err(_)) => figures.failed("the benchmark", &anyhow!("it has panicked")),
             Err(_) => figures.failed("the benchmark", &anyhow!("it has exceeded --row-limit")),
         }
-        Run {
-            options: options.line(),
-            rows: options.only,
-            seconds: begun.elapsed().as_secs(),
-            figures,
+        match peers(&figures).await {
+            Ok(peers) => figures.peers = peers,
+            Err(error) => figures.failed("the versions of the peers", &error),
         }
+        Run { row, options: options.line(), seconds: begun.elapsed().as_secs(), figures }
     }
 
     /// Each module skips the rows that are not wanted.
@@ -476,32 +329,16 @@ impl Sitting {
             beside::all(self).await;
         }
         hub::all(self).await;
-        actors::all(self).await;
+        commands::all(self).await;
+        herd::all(self).await;
+        Box::pin(scaling::all(self)).await;
+        Box::pin(sealed_route::all(self)).await;
+        Box::pin(history::all(self)).await;
+        rules::all(self).await;
+        modbus::all(self).await;
         https::all(self).await;
         amqp::all(self).await;
         broker::all(self).await;
-        registrations::all(self).await;
-        commands::all(self).await;
-        queries::all(self).await;
-        jobs::all(self).await;
-        firmware::all(self).await;
-        sealing::all(self).await;
-        Box::pin(read_ahead::all(self)).await;
-        analysis::all(self).await;
-        Box::pin(analysis::device_time::all(self)).await;
-        Box::pin(analysis::small::all(self)).await;
-        rules::all(self).await;
-        plants::all(self).await;
-        modbus::all(self).await;
-        console::all(self).await;
-        control_room::all(self).await;
-        definitions::all(self).await;
-        scale::all(self).await;
-        Box::pin(surge::all(self)).await;
-        members::all(self).await;
-        expansion::all(self).await;
-        Box::pin(scaling::all(self)).await;
-        aged::all(self).await;
         recovery::all(self).await;
         Box::pin(soak::all(self)).await;
     }

@@ -10,13 +10,13 @@ use std::time::Duration;
 use anyhow::Context as _;
 use humantime::format_duration;
 
-use super::Row;
 use super::claims::{Claim, SUBJECTS};
-use super::compare::{CPU, P50, RATE, SECONDS};
-use super::figures::System::{self, Drover1, Drover3, Etcd, Nats, Reference};
+use super::compare::{CPU, RATE};
+use super::figures::System::{self, Drover1, Drover3, Nats, Postgres, Reference};
 use super::figures::{Figure, Figures, round};
-use super::plots::{self, Plot};
+use super::history::SQL_BUCKETS;
 use super::results::{Results, Run};
+use super::{Row, scaling};
 
 const BEGIN: &str = "<!-- make bench -->";
 const END: &str = "<!-- end of make bench -->";
@@ -24,35 +24,62 @@ const README: &str = "README.md";
 const SUMMARY: &str = "performance.md";
 const TABLES: &str = "benchmarks.md";
 const CLAIMS_HEAD: &str = "| measurement | target | result | from |\n|---|---|---|---|";
-const UNITS: &str = "The last column has the two figures of a ratio or a difference. They are rates per second, times in ms, \
-                     CPU times in µs or sizes in KB. Downloads are in MB per second.";
+const PLOT: &str = "soak.svg";
+const UNITS: &str = "The last column has the two figures of a ratio. They are rates per second, times in ms, or CPU times in µs.";
 /// A failure can quote the logs of the nodes. The saved results have all of it.
 const FAILURE_CHARACTERS_MAX: usize = 200;
 
-/// The name of a line in the README, its figure, and the two systems that it compares.
-type Headline = (&'static str, Row, &'static str, [System; 2]);
+/// A line of the README's table.
+struct Headline {
+    what: &'static str,
+    /// "higher" or "lower".
+    better: &'static str,
+    row: Row,
+    ours: (System, &'static str),
+    theirs: (System, &'static str),
+}
 
-const HEADLINES: [Headline; 7] = [
-    ("Messages/s with sealing: 2,000 devices, one in flight", Row::Lasting, RATE, [Drover3, Nats]),
-    ("Messages/s: 2,000 devices, one in flight", Row::Fleet, RATE, [Drover3, Nats]),
-    ("Messages/s: 100 devices, one in flight", Row::Turns, RATE, [Drover3, Nats]),
-    ("Messages/s: 100 devices, 16 in flight", Row::Telemetry, RATE, [Drover3, Nats]),
-    ("Twin patches/s: 100 devices", Row::Reported, RATE, [Drover3, Etcd]),
-    ("Median acknowledgement at 1,000/s, ms", Row::Latency, P50, [Drover3, Nats]),
-    ("CPU for a message on one node: 10,000 sensors, µs", Row::Day, CPU, [Drover1, Reference]),
+const HEADLINES: [Headline; 4] = [
+    Headline {
+        what: "Messages a second from 2,000 devices, for minutes, on three nodes",
+        better: "higher",
+        row: Row::Lasting,
+        ours: (Drover3, RATE),
+        theirs: (Nats, RATE),
+    },
+    Headline {
+        what: "Messages a second with ten rules, on nine nodes of 0.15 cores",
+        better: "higher",
+        row: Row::Scaling,
+        ours: (Drover3, scaling::SIZES[2].1),
+        theirs: (Drover3, scaling::SIZES[0].1),
+    },
+    Headline {
+        what: "CPU time for a message, when 10,000 sensors send to one node, in µs",
+        better: "lower",
+        row: Row::Day,
+        ours: (Drover1, CPU),
+        theirs: (Reference, CPU),
+    },
+    Headline {
+        what: "SQL query for one device's week by hour, in ms",
+        better: "lower",
+        row: Row::Week,
+        ours: (Drover1, SQL_BUCKETS),
+        theirs: (Postgres, SQL_BUCKETS),
+    },
 ];
 
-/// Writes all texts and plots into `folder`, and into the pages of `checkout` that have markers.
+/// Writes all texts and the soak's plot into `folder`, and into the pages of `checkout` that have markers.
 pub(super) fn write(
     results: &Results,
     folder: &Path,
     checkout: Option<&Path>,
 ) -> anyhow::Result<()> {
     let figures = results.figures();
-    let plots = plots::all(&figures);
-    let (short, long) = (headlines(results, &figures), summary(results, &figures, &plots));
+    let (short, long) = (headlines(results), summary(results, &figures));
     let write_linked = |place: &Path| {
-        plots.iter().try_for_each(|plot| fs::write(place.join(plot.file), &plot.svg))?;
+        figures.plot.iter().try_for_each(|svg| fs::write(place.join(PLOT), svg))?;
         fs::write(place.join(TABLES), tables(results))
     };
     write_linked(folder)?;
@@ -79,55 +106,60 @@ fn insert(page: &Path, text: &str) -> anyhow::Result<bool> {
 }
 
 /// The table of the README.
-fn headlines(results: &Results, figures: &Figures) -> String {
-    let lines = HEADLINES.map(|(what, row, metric, systems)| {
-        let cells = || {
-            let [ours, theirs] = systems.map(|system| figures.get(row, system, metric).map(round));
-            let seconds = figures.get(row, systems[0], SECONDS)?;
-            let ratio = round(figures.ratio(row, metric, systems[0], systems[1])?);
-            let other = systems[1].name();
-            Some(format!("{seconds:.0} s | {} | {} ({other}) | {ratio} ×", ours?, theirs?))
-        };
-        let cells = cells().unwrap_or_else(|| "| not measured | |".to_owned());
-        format!("| {what} | {cells} |")
+fn headlines(results: &Results) -> String {
+    let lines = HEADLINES.map(|Headline { what, better, row, ours, theirs }| {
+        let cells =
+            results.runs.iter().find(|run| run.row == row).and_then(|Run { figures, .. }| {
+                let get =
+                    |(system, metric): (System, &str)| figures.get(row, system, metric).map(round);
+                let peer = if theirs.0 == Drover3 {
+                    "Drover on three such nodes".to_owned()
+                } else {
+                    figures.peers.join(" with ")
+                };
+                Some(format!("{} | {} | {peer}", get(ours)?, get(theirs)?))
+            });
+        format!("| {what} | {better} | {} |", cells.as_deref().unwrap_or("not measured | |"))
     });
-    let head = "| Measurement | One run | Drover | Beside it | Ratio |\n|---|---|---|---|---|";
-    format!("{head}\n{}\n\n{}", lines.join("\n"), origin(results, figures))
+    let head = "| Measurement | Better | Drover | Peer | The peer is |\n|---|---|---|---|---|";
+    format!("{head}\n{}\n\n{}", lines.join("\n"), origin(results))
 }
 
-/// What was measured, where, for how long, and with what outcome.
-fn origin(results: &Results, figures: &Figures) -> String {
+/// What was measured, and where.
+fn origin(results: &Results) -> String {
     let processors = results.runs.iter().filter_map(|run| run.figures.machine.first().cloned());
-    let claims: Vec<Claim> = SUBJECTS.iter().flat_map(|(_, claims)| claims(figures)).collect();
-    let [reached, missed, open] = verdicts(&claims);
+    format!("{}, on {}.", results.revision, distinct(processors))
+}
+
+/// How long the runs took, and how many targets they reached.
+fn outcome(results: &Results, figures: &Figures) -> String {
+    let [reached, missed, open] = verdicts(&all_claims(figures));
+    let took = took(results.runs.iter().map(|run| run.seconds).sum());
     format!(
-        "{}, on {}. The runs took {} in all.\nTargets: {reached} reached, {missed} missed, {open} not measured.",
-        results.revision,
-        distinct(processors),
-        took(results.runs.iter().map(|run| run.seconds).sum()),
+        "The runs took {took} in all. Targets: {reached} reached, {missed} missed, {open} not measured."
     )
 }
 
+fn all_claims(figures: &Figures) -> Vec<Claim> {
+    SUBJECTS.iter().flat_map(|(_, claims)| claims(figures)).collect()
+}
+
 /// The generated part of the page about performance.
-fn summary(results: &Results, figures: &Figures, plots: &[Plot]) -> String {
-    let options = distinct(results.runs.iter().map(|run| format!("`{}`", run.options)));
+fn summary(results: &Results, figures: &Figures) -> String {
     let mut parts = vec![
-        headlines(results, figures),
+        headlines(results),
         format!(
-            "Options: {options}.\n[All results]({TABLES}) has every target, and the figures, options and duration of each row."
+            "{}\n[All results]({TABLES}) has every target, and the figures, options and duration of each row.",
+            outcome(results, figures)
         ),
     ];
     parts.extend(gaps(results));
-    parts.extend(plots.iter().map(|plot| format!("![{}]({})", plot.title, plot.file)));
-    let (mut counts, mut misses) = (Vec::new(), Vec::<String>::new());
-    for (subject, claims) in SUBJECTS {
-        let claims = claims(figures);
-        let [reached, missed, open] = verdicts(&claims);
-        counts.push(format!("| {subject} | {reached} | {missed} | {open} |"));
-        misses.extend(claims.iter().filter(|it| it.is_reached() == Some(false)).map(claim_line));
+    if figures.plot.is_some() {
+        parts.push(format!("![Memory, disk, p99 and the rate during the soak]({PLOT})"));
     }
-    let head = "| targets | reached | missed | not measured |\n|---|---|---|---|";
-    parts.push(format!("{head}\n{}", counts.join("\n")));
+    let claims = all_claims(figures);
+    let misses = claims.iter().filter(|claim| claim.is_reached() == Some(false));
+    let misses: Vec<String> = misses.map(claim_line).collect();
     parts.push(format!("### Missed targets\n\n{UNITS}\n\n{CLAIMS_HEAD}\n{}", misses.join("\n")));
     parts.join("\n\n")
 }
@@ -139,7 +171,7 @@ pub(super) fn tables(results: &Results) -> String {
         format!(
             "# All benchmark results\n\n`make bench` writes this page. See also the [summary]({SUMMARY}) and the [method](benchmark-method.md)."
         ),
-        origin(results, &figures),
+        format!("{}\n{}", origin(results), outcome(results, &figures)),
     ];
     parts.extend(gaps(results));
     parts.push(format!("## Targets\n\n{UNITS}"));
@@ -155,18 +187,20 @@ pub(super) fn tables(results: &Results) -> String {
 /// Sentences that name the rows that were not measured, and those that failed.
 fn gaps(results: &Results) -> Vec<String> {
     let failed = results.runs.iter().filter(|run| !run.figures.failures.is_empty());
-    let failed: Vec<Row> = failed.flat_map(|run| &run.rows).copied().collect();
+    let failed: Vec<Row> = failed.map(|run| run.row).collect();
     let lists = [("Not measured", results.missing()), ("Failed, wholly or in part", failed)];
     let lists = lists.iter().filter(|(_, rows)| !rows.is_empty());
     lists.map(|(title, rows)| format!("{title}: {}.", names(rows))).collect()
 }
 
 fn section(run: &Run) -> String {
-    let Run { rows, options, seconds, figures } = run;
-    let mut lines = vec![format!("### {}\n", names(rows))];
-    lines.extend(rows.iter().copied().map(Row::description));
+    let Run { row, options, seconds, figures } = run;
+    let mut lines = vec![format!("### `{}`\n", row.name()), row.description()];
     lines.push(format!("\n- It took {}, with `{options}`.", took(*seconds)));
     lines.push(format!("- Machine: {}.", figures.machine.join("; ")));
+    if !figures.peers.is_empty() {
+        lines.push(format!("- Beside {}.", figures.peers.join(" and ")));
+    }
     for failure in &figures.failures {
         let start = failure.chars().take_while(|it| *it != '\n').take(FAILURE_CHARACTERS_MAX);
         lines
@@ -174,14 +208,13 @@ fn section(run: &Run) -> String {
     }
     lines.push("\n| figure | system | median | range |\n|---|---|---|---|".to_owned());
     let mut measured: Vec<&Figure> = figures.measured.iter().collect();
-    measured.sort_by_key(|figure| (figure.row, figure.metric.clone(), figure.system));
-    for Figure { row, system, metric, median, runs } in measured {
-        let prefix = if rows.len() > 1 { format!("{}: ", names(&[*row])) } else { String::new() };
+    measured.sort_by_key(|figure| (figure.metric.clone(), figure.system));
+    for Figure { system, metric, median, runs, .. } in measured {
         let least = round(runs.iter().copied().fold(f64::INFINITY, f64::min));
         let most = round(runs.iter().copied().fold(f64::NEG_INFINITY, f64::max));
         let range = if runs.len() > 1 { format!("{least} to {most}") } else { String::new() };
         let (system, median) = (system.name(), round(*median));
-        lines.push(format!("| {prefix}{metric} | {system} | {median} | {range} |"));
+        lines.push(format!("| {metric} | {system} | {median} | {range} |"));
     }
     lines.join("\n")
 }
@@ -213,7 +246,7 @@ fn distinct(texts: impl Iterator<Item = String>) -> String {
     texts.into_iter().collect::<Vec<_>>().join(" and ")
 }
 
-pub(super) fn names(rows: &[Row]) -> String {
+fn names(rows: &[Row]) -> String {
     rows.iter().map(|row| format!("`{}`", row.name())).collect::<Vec<_>>().join(", ")
 }
 
@@ -224,19 +257,19 @@ pub(super) fn took(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::surge::RECOVERY;
+    use crate::bench::compare::P50;
 
     /// Saves a row as a new sitting does. `values`: a figure of Drover, and one of NATS.
     fn sit(folder: &Path, revision: &str, (row, metric): (Row, &'static str), values: [f64; 2]) {
-        let mut figures = Figures::default();
+        let mut figures = Figures { peers: vec!["NATS 2.9.10".to_owned()], ..Figures::default() };
         for (system, value) in [Drover3, Nats].into_iter().zip(values) {
             figures.add(row, system, metric, vec![value]);
-            figures.add(row, system, SECONDS, vec![8.0]);
         }
-        if row == Row::Surge {
-            figures.failed("surge", &anyhow::anyhow!("a node has ended\nits log"));
+        if row == Row::Herd {
+            figures.failed("herd", &anyhow::anyhow!("a node has ended\nits log"));
+            figures.plot = Some("<svg/>".to_owned());
         }
-        let run = Run { rows: vec![row], options: "--repeats 1".to_owned(), seconds: 50, figures };
+        let run = Run { row, options: "--repeats 1".to_owned(), seconds: 50, figures };
         Results::open(folder, revision.to_owned()).unwrap().save(folder, run).unwrap();
     }
 
@@ -244,12 +277,12 @@ mod tests {
     fn the_rows_of_several_sittings_replace_only_the_text_between_markers() {
         let checkout = tempfile::tempdir().unwrap();
         let (root, folder) = (checkout.path(), checkout.path().join("target"));
-        sit(&folder, "first", (Row::Fleet, RATE), [1.0, 1.0]);
-        sit(&folder, "later", (Row::Fleet, RATE), [30_000.0, 10_000.0]);
-        sit(&folder, "later", (Row::Turns, RATE), [100.0, 200.0]);
-        sit(&folder, "later", (Row::Surge, RECOVERY), [f64::INFINITY; 2]);
+        sit(&folder, "first", (Row::Lasting, RATE), [1.0, 1.0]);
+        sit(&folder, "later", (Row::Lasting, RATE), [30_000.0, 10_000.0]);
+        sit(&folder, "later", (Row::Latency, P50), [3.0, 1.0]);
+        sit(&folder, "later", (Row::Herd, "s until all are back"), [f64::INFINITY; 2]);
         let results = Results::open(&folder, "later".to_owned()).unwrap();
-        assert!(results.missing().contains(&Row::Day) && !results.missing().contains(&Row::Surge));
+        assert!(results.missing().contains(&Row::Day) && !results.missing().contains(&Row::Herd));
         assert!(results.missing().contains(&Row::Soak) && !results.due().contains(&Row::Soak));
 
         let (internals, readme) = (root.join("docs/internals"), root.join(README));
@@ -260,7 +293,7 @@ mod tests {
         fs::write(&readme, "by hand").unwrap();
         write(&results, &folder, Some(root)).unwrap();
         assert_eq!([read(&page), read(&readme)], ["by hand"; 2]);
-        assert!(folder.join("throughput.svg").exists() && !internals.join(TABLES).exists());
+        assert!(folder.join(PLOT).exists() && !internals.join(TABLES).exists());
 
         for file in [&page, &readme] {
             fs::write(file, format!("before\n{BEGIN}\nstale\n{END}\nafter")).unwrap();
@@ -272,14 +305,16 @@ mod tests {
         }
         let all = internals.join(TABLES);
         for (file, expected) in [
-            (&readme, "| 8 s | 30,000 | 10,000 (NATS"),
-            (&readme, "took 2m 30s in all.\nTargets: 1 reached, 2 missed"),
-            (&page, "| ≥ 1 × | 0.50 ×, missed | 100 and 200 |"),
+            (&readme, "| higher | 30,000 | 10,000 | NATS 2.9.10 |"),
+            (&readme, "| lower | not measured | | |"),
+            (&page, "took 2m 30s in all. Targets: 1 reached, 3 missed"),
+            (&page, "| ≤ 2 × | 3 ×, missed | 3 and 1 |"),
             (&page, "Not measured: `day`, "),
-            (&page, "](throughput.svg)"),
+            (&page, "](soak.svg)"),
             (&all, "| ≥ 1.50 × | 3 × | 30,000 and 10,000 |"),
-            (&all, "| restart of a full node | ≤ 5 s | not measured |"),
-            (&all, "**Failed:** `surge: a node has ended`"),
+            (&all, "| idle device, TLS | ≤ 40 KB | not measured |"),
+            (&all, "- Beside NATS 2.9.10."),
+            (&all, "**Failed:** `herd: a node has ended`"),
         ] {
             assert!(read(file).contains(expected), "{expected} is not in {}", read(file));
         }

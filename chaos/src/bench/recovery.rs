@@ -1,8 +1,6 @@
 //! Measures how long a busy cluster needs after a disturbance, and what its devices suffer meanwhile.
 //!
-//! Each run has a new cluster of three nodes with a CPU quota each. [`super::site`] has the load, and decides what is normal.
-
-use std::collections::BTreeMap;
+//! Each case has a new cluster of three nodes with a CPU quota each. [`super::site`] has the load, and decides what is normal.
 
 use anyhow::Context as _;
 use clap::ValueEnum;
@@ -13,7 +11,7 @@ use super::hub::{SHARDS, until_spread};
 use super::incidents::Incidents;
 use super::site::{Disturbance, Site};
 use super::{Options, Row, Sitting, input};
-use crate::nodes::{NodeSetup, Nodes, program};
+use crate::nodes::{NodeSetup, Nodes};
 
 pub(super) const SECONDS: &str = "s until normal";
 pub(super) const GIVEN_UP: &str = "connections given up at healthy nodes";
@@ -66,35 +64,27 @@ async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
     let devices = options.connected().unwrap_or(options.scaled(DEVICES));
     let half = match options.quota {
         Some(cores) => cores,
-        None => 2.0 * calm_leader(&options, devices).await?,
+        None => 2.0 * calm_leader(devices).await?,
     };
     eprintln!("recovery: to keep these quotas, pass --connected {devices} --quota {half:.3}");
     sitting.add(Row::Recovery, System::Drover3, "devices", vec![devices as f64]);
     sitting.add(Row::Recovery, System::Drover3, "cores of a node at 50 %", vec![half]);
-    let is_wanted = |case: &&Case| options.cases.is_empty() || options.cases.contains(case);
-    for &case in Case::value_variants().iter().filter(is_wanted) {
-        let mut runs = BTreeMap::<String, Vec<f64>>::new();
-        for _ in 0..options.repeats() {
-            let quotas = Quotas::create(NODES)?;
-            let mut add = |figure: &str, value: f64| {
-                eprintln!("recovery: {}: {value}", case.metric(figure));
-                runs.entry(case.metric(figure)).or_default().push(value);
-            };
-            let result = run(&options, case, devices, (&quotas, half), &mut add).await;
-            sitting.note(&case.metric("a run"), result);
-            quotas.remove().await?;
-        }
-        for (metric, values) in runs {
-            sitting.add(Row::Recovery, System::Drover3, &metric, values);
-        }
+    for &case in &options.cases {
+        let quotas = Quotas::create(NODES)?;
+        let mut add = |figure: &str, value: f64| {
+            eprintln!("recovery: {}: {value}", case.metric(figure));
+            sitting.add(Row::Recovery, System::Drover3, &case.metric(figure), vec![value]);
+        };
+        let result = run(&options, case, devices, (&quotas, half), &mut add).await;
+        sitting.note(&case.metric("the run"), result);
+        quotas.remove().await?;
     }
     Ok(())
 }
 
-/// The cores that the leader of a single group uses: with the build of `--baseline`, or else with this one.
-async fn calm_leader(options: &Options, devices: usize) -> anyhow::Result<f64> {
-    let program = options.baseline.clone().map_or_else(program::find, Ok)?;
-    let nodes = Nodes::launch(program, vec![NodeSetup::default(); NODES], SHARDS, Some(1)).await?;
+/// The cores that the leader of a single group uses.
+async fn calm_leader(devices: usize) -> anyhow::Result<f64> {
+    let nodes = Nodes::start_in(vec![NodeSetup::default(); NODES], SHARDS, Some(1)).await?;
     let mut site = Site::open(nodes, &input::ten_rules(), false).await?;
     site.grow_to(devices).await?;
     site.watch("one group settles").await?;

@@ -9,8 +9,8 @@ use anyhow::Context as _;
 use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize};
 
+use super::Row;
 use super::figures::Figures;
-use super::{ON_REQUEST, Row};
 
 const FILE: &str = "results.toml";
 
@@ -22,10 +22,10 @@ pub(super) struct Results {
     pub(super) runs: Vec<Run>,
 }
 
-/// One row, or several that share a cluster.
+/// The results of one row.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Run {
-    pub(super) rows: Vec<Row>,
+    pub(super) row: Row,
     pub(super) options: String,
     pub(super) seconds: u64,
     pub(super) figures: Figures,
@@ -43,11 +43,11 @@ impl Results {
         toml::from_str(&text).with_context(|| format!("reading {}", file.display()))
     }
 
-    /// Replaces an earlier run of the same rows. An interruption leaves the file whole.
+    /// Replaces an earlier run of the same row. An interruption leaves the file whole.
     pub(super) fn save(&mut self, folder: &Path, run: Run) -> anyhow::Result<()> {
-        self.runs.retain(|earlier| earlier.rows != run.rows);
+        self.runs.retain(|earlier| earlier.row != run.row);
         self.runs.push(run);
-        self.runs.sort_by(|one, other| one.rows.cmp(&other.rows));
+        self.runs.sort_by_key(|run| run.row);
         let draft = folder.join("results.new");
         fs::write(&draft, toml::to_string(&*self)?)?;
         Ok(fs::rename(draft, folder.join(FILE))?)
@@ -55,16 +55,16 @@ impl Results {
 
     /// A row that has failed is not missing. Repeating it until it passes would hide the failure.
     pub(super) fn missing(&self) -> Vec<Row> {
-        let is_missing = |row: &Row| !self.runs.iter().any(|run| run.rows.contains(row));
+        let is_missing = |row: &Row| !self.runs.iter().any(|run| run.row == *row);
         Row::value_variants().iter().copied().filter(is_missing).collect()
     }
 
     /// The missing rows that a call without `--only` measures.
     pub(super) fn due(&self) -> Vec<Row> {
-        self.missing().into_iter().filter(|row| !ON_REQUEST.contains(row)).collect()
+        self.missing().into_iter().filter(|row| *row != Row::Soak).collect()
     }
 
-    /// The measured figures of all runs. Some claims compare two rows.
+    /// The measured figures of all runs.
     pub(super) fn figures(&self) -> Figures {
         let measured = self.runs.iter().flat_map(|run| &run.figures.measured).cloned().collect();
         let plot = self.runs.iter().find_map(|run| run.figures.plot.clone());

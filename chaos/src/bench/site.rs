@@ -7,12 +7,13 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use drover_proto::admin::ListAlarmsRequest;
 use serde_json::{Value, json};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout};
 
 use super::cgroup::Quotas;
 use super::hub::{DEVICES, SHARDS};
-use super::{input, surge};
+use super::input;
 use crate::load::field::{Counts, Failures, Will};
 use crate::load::processes::Processes;
 use crate::nodes::Nodes;
@@ -23,6 +24,7 @@ use crate::receiver::Receiver;
 pub(super) const EVERY: Duration = Duration::from_secs(24);
 pub(super) const RULE: (&str, &str) = ("rule", "rule-0");
 pub(super) const ROUTE: (&str, &str) = ("route", "all");
+const SILENCE_RULE: &str = "silent";
 
 /// The hub is normal if this share of the devices is online, this share of the offer is acknowledged, and so many seconds of it wait.
 const ONLINE_MIN: f64 = 0.99;
@@ -146,7 +148,7 @@ impl Site {
     pub(super) async fn alarm_on_silence(&self) -> anyhow::Result<()> {
         let when = "missing(temperature, '60s')";
         let rule = json!({ "when": when, "devices": "tags.kind = 'sensor'", "alarm": "medium" });
-        self.nodes.admin().define("rule", surge::RULE, &rule.to_string()).await
+        self.nodes.admin().define("rule", SILENCE_RULE, &rule.to_string()).await
     }
 
     /// Watches until each device has sent a sample. Returns the cores that each node has used. Fails if the hub is then not normal.
@@ -219,7 +221,7 @@ impl Site {
 
     /// The devices that have had an alarm on silence.
     pub(super) async fn false_alarms(&self) -> anyhow::Result<usize> {
-        let count = async || timeout(COUNTED_MAX, surge::alarmed(&self.nodes)).await?;
+        let count = async || timeout(COUNTED_MAX, alarmed(&self.nodes)).await?;
         until_ok("the alarms are counted", COUNTED_MAX, count).await
     }
 
@@ -330,4 +332,23 @@ pub(super) async fn define_rules(nodes: &Nodes, rules: &[Value]) -> anyhow::Resu
 pub(super) async fn backlog(nodes: &Nodes, (kind, name): (&str, &str)) -> anyhow::Result<u64> {
     let shards = nodes.admin().progress(kind, name).await?;
     Ok(shards.iter().map(|shard| shard.end_offset.saturating_sub(shard.next_offset)).sum())
+}
+
+/// The devices for which the rule on silence has ever raised its alarm.
+async fn alarmed(nodes: &Nodes) -> anyhow::Result<usize> {
+    let (mut client, mut count) = (nodes.admin().backends().remove(0).alarms, 0);
+    let mut request = ListAlarmsRequest {
+        include_cleared: true,
+        include_held: true,
+        page_size: 1_000,
+        ..Default::default()
+    };
+    loop {
+        let page = client.list_alarms(request.clone()).await?.into_inner();
+        count += page.alarms.iter().filter(|alarm| alarm.rule == SILENCE_RULE).count();
+        if page.next_page_token.is_empty() {
+            return Ok(count);
+        }
+        request.page_token = page.next_page_token;
+    }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Command {
 enum Job {
     /// Drive a broker that is already running.
     Load(load::Load),
-    /// Measure everything beside mosquitto, NATS and etcd, and write the tables and plots.
+    /// Run the benchmarks beside mosquitto, NATS, etcd and PostgreSQL, and write their tables.
     #[cfg(feature = "sim")]
     Bench(bench::Bench),
     /// Kill nodes of a cluster while devices send, and check what was kept.

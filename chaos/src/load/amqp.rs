@@ -1,4 +1,4 @@
-//! Load over AMQP: idle devices, and the closed loop of [`super::closed`] for telemetry.
+//! Load over AMQP: the closed loop of [`super::closed`] for telemetry.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,38 +17,24 @@ use crate::amqp::hub;
 use crate::fleet::Fleet;
 use crate::mqtt::link::CONNECT_TIMEOUT;
 
-/// Connects the devices 0 to `count` in order, with `sharing` of them on each connection. Each attaches its link for telemetry.
-/// Returns each connection with its last link.
-pub async fn connect(
-    fleet: &Fleet,
-    count: usize,
-    sharing: usize,
-) -> anyhow::Result<Vec<(Connection, Handle)>> {
-    let groups = (0..count).step_by(sharing).map(|first| first..count.min(first + sharing));
-    let connects = groups.enumerate().map(|(group, numbers)| async move {
-        timeout(CONNECT_TIMEOUT * sharing as u32, attach(fleet, group, numbers)).await?
-    });
+/// Connects the devices 0 to `count` in order. Returns each connection with its link for telemetry.
+pub async fn connect(fleet: &Fleet, count: usize) -> anyhow::Result<Vec<(Connection, Handle)>> {
+    let connects = (0..count)
+        .map(|number| async move { timeout(CONNECT_TIMEOUT, attach(fleet, number)).await? });
     stream::iter(connects).buffered(idle::PARALLEL).try_collect().await
 }
 
-async fn attach(
-    fleet: &Fleet,
-    group: usize,
-    numbers: Range<usize>,
-) -> anyhow::Result<(Connection, Handle)> {
-    let address = fleet.addresses[group % fleet.addresses.len()];
-    let mut connection = hub::devices(fleet, numbers.clone(), address).await?;
-    let mut link = 0;
-    for number in numbers {
-        link = hub::attach_telemetry(&mut connection, &fleet.id(number));
-        hub::until_credit(&mut connection, link).await?;
-    }
+async fn attach(fleet: &Fleet, number: usize) -> anyhow::Result<(Connection, Handle)> {
+    let address = fleet.addresses[number % fleet.addresses.len()];
+    let mut connection = hub::devices(fleet, [number], address).await?;
+    let link = hub::attach_telemetry(&mut connection, &fleet.id(number));
+    hub::until_credit(&mut connection, link).await?;
     Ok((connection, link))
 }
 
 /// Runs the devices 0 to `plan.connections` of `fleet` for the duration of the plan. Fails if a message is not accepted.
 pub async fn run(fleet: &Fleet, plan: &Plan) -> anyhow::Result<Report> {
-    let connections = connect(fleet, plan.connections, 1).await?;
+    let connections = connect(fleet, plan.connections).await?;
     let from = Instant::now() + plan.warm_up;
     let mut tasks = JoinSet::new();
     for (number, (connection, link)) in connections.into_iter().enumerate() {

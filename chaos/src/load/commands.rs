@@ -1,7 +1,6 @@
-//! Load with commands: latency of delivery and of completion, one call to many devices, and filling mailboxes.
+//! Load with commands: latency of delivery and of completion, and one call to many devices.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use drover_proto::admin::{
 use futures::stream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tonic::Code;
 
 use super::recipients::{Recipients, Taken, all_taken, body};
@@ -24,13 +23,6 @@ use crate::nodes::backend::Backend;
 
 /// Number of commands in one message of a bulk call.
 const TOGETHER: usize = 100;
-/// Number of mailboxes that one call fills together. It is small so that the call ends soon after the time is up.
-const GROUP: usize = 10;
-/// Parallel calls to each node, so that the node stays busy while one of them ends.
-const CALLS_A_NODE: usize = 2;
-/// Long enough for any outage of a healthy cluster.
-const RESEND_MAX: Duration = Duration::from_mins(1);
-const RESEND_PAUSE: Duration = Duration::from_millis(100);
 /// Capacity of the queues between tasks.
 const QUEUE_MAX: usize = 4096;
 
@@ -179,64 +171,6 @@ pub async fn fan_out(
     recipients.check()?;
     let last = taken.values().max().context("nothing was sent")?;
     Ok(FanOut { queued, taken: *last - start })
-}
-
-/// Fills the mailboxes of the devices 0 to `devices` with `depth` commands each, until all are full or the time is up. Returns
-/// how many are full; none is left half full.
-///
-/// Commands that failed for a temporary reason, or whose outcome is unknown, are sent again. Message ids make that harmless.
-pub async fn fill(
-    fleet: &Fleet,
-    backends: &[Backend],
-    devices: usize,
-    depth: usize,
-    until: Instant,
-) -> anyhow::Result<Filled> {
-    let next = AtomicUsize::new(0);
-    let again = AtomicUsize::new(0);
-    let calls = (0..backends.len() * CALLS_A_NODE).map(async |call| {
-        let backend = &backends[call % backends.len()];
-        let mut full = 0;
-        loop {
-            let first = next.fetch_add(GROUP, Ordering::Relaxed);
-            let group = first..(first + GROUP).min(devices);
-            if group.is_empty() || Instant::now() >= until {
-                return anyhow::Ok(full);
-            }
-            full += group.len();
-            let numbers = (0..depth as u64)
-                .flat_map(|number| group.clone().map(move |device| command(fleet, device, number)));
-            again.fetch_add(send_all(backend, numbers.collect()).await?, Ordering::Relaxed);
-        }
-    });
-    let mailboxes = futures::future::try_join_all(calls).await?.into_iter().sum();
-    Ok(Filled { mailboxes, again: again.into_inner() })
-}
-
-/// The result of filling mailboxes.
-#[derive(Debug)]
-pub struct Filled {
-    pub mailboxes: usize,
-    /// Commands that were sent again because the first attempt may have failed.
-    pub again: usize,
-}
-
-/// Sends until all commands are queued, with as many calls as needed. Returns how many commands were sent again.
-async fn send_all(
-    backend: &Backend,
-    mut commands: Vec<SendCommandRequest>,
-) -> anyhow::Result<usize> {
-    let (begun, mut again) = (Instant::now(), 0);
-    loop {
-        let sent = send_many(backend, commands).await?;
-        if sent.is_empty() {
-            return Ok(again);
-        }
-        ensure!(begun.elapsed() < RESEND_MAX, "{} commands are refused for ever", sent.len());
-        again += sent.len();
-        commands = sent;
-        sleep(RESEND_PAUSE).await;
-    }
 }
 
 /// Sends all commands with one call. Returns those to be sent again; any permanent refusal is an error.

@@ -2,20 +2,15 @@
 //!
 //! The closed loop ([`closed`]) measures the highest throughput: each connection keeps a window full. The open loop ([`open`])
 //! measures latency at a fixed rate, counted from when a message should have been sent. [`idle`] only connects, and [`herd`]
-//! reconnects. [`amqp`] uses AMQP, [`https`] sends single requests, and [`downloads`] fetches files. [`commands`] and [`methods`] act as back ends for
-//! [`recipients`]. [`steady`] keeps sending while the cluster changes, and [`paced`] is a large fleet that sends
-//! now and then. [`crowd`] changes its rate. [`subscribers`] count what a broker delivers. [`browser`] calls as the console does.
+//! reconnects. [`amqp`] uses AMQP, and [`https`] sends single requests. [`commands`] and [`methods`] act as back ends for
+//! [`recipients`]. [`paced`] is a large fleet that sends now and then. [`subscribers`] count what a broker delivers.
 //! The devices of [`field`] also time out, back off and resend, and [`processes`] runs many of them.
 //!
-//! The generator runs on one thread, beside the nodes that it measures. Downloads have a second one.
+//! The generator runs on one thread, beside the nodes that it measures.
 
 pub mod amqp;
-mod binary;
-pub mod browser;
 pub mod closed;
 pub mod commands;
-pub mod crowd;
-pub mod downloads;
 pub mod field;
 pub mod herd;
 pub mod https;
@@ -25,11 +20,9 @@ pub mod open;
 pub mod paced;
 pub(crate) mod payload;
 pub mod processes;
-pub mod reads;
 pub mod recipients;
 pub mod report;
 mod request;
-pub mod steady;
 pub mod subscribers;
 
 pub use payload::Payload;

@@ -2,7 +2,6 @@
 //!
 //! Latency counts from the time at which a message was due. A device notices a lost connection when it sends, and connects again.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,17 +9,18 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
-use xxhash_rust::xxh3::xxh3_64;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::report::{Report, Tally};
-use super::steady::publish;
 use super::{Payload, Sensor};
 use crate::fleet::Fleet;
+use crate::mqtt::codec::{self, Packet};
 use crate::mqtt::link::Link;
 
 /// Parallel handshakes of the devices that were added together.
 const HANDSHAKES: usize = 32;
+/// Longer than a hub ever takes: it would close the connection first.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause between two attempts to connect.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -31,12 +31,8 @@ pub struct Counts {
     pub connects: u64,
     /// Connections that ended, or on which an acknowledgement did not come.
     pub lost: u64,
-    /// The same by the error that the device saw.
-    pub causes: BTreeMap<String, u64>,
     /// Of each acknowledged message.
     pub latencies_us: Vec<u64>,
-    /// The [`fingerprint`] of each acknowledged message.
-    pub bodies: Vec<u64>,
 }
 
 impl Counts {
@@ -47,11 +43,6 @@ impl Counts {
         }
         tally.report(elapsed, Vec::new())
     }
-}
-
-/// Identifies a message, because each body has a random id.
-pub fn fingerprint(body: &[u8]) -> u64 {
-    xxh3_64(body)
 }
 
 /// The running devices. Dropping this stops them.
@@ -112,15 +103,11 @@ impl Devices {
                 if let Err(error) = publish(&mut link, &topic, body).await {
                     break error;
                 }
-                let mut counts = self.counts.lock();
-                counts.latencies_us.push(due.elapsed().as_micros() as u64);
-                counts.bodies.push(fingerprint(body));
+                self.counts.lock().latencies_us.push(due.elapsed().as_micros() as u64);
                 due += self.every;
             };
             tracing::warn!(number, "a connection was lost: {error:#}");
-            let mut counts = self.counts.lock();
-            counts.lost += 1;
-            *counts.causes.entry(format!("{error:#}")).or_default() += 1;
+            self.counts.lock().lost += 1;
         }
     }
 
@@ -137,4 +124,15 @@ impl Devices {
             sleep(RETRY).await;
         }
     }
+}
+
+/// Sends one message and waits for its acknowledgement.
+pub(crate) async fn publish(link: &mut Link, topic: &str, body: &[u8]) -> anyhow::Result<()> {
+    codec::put_publish(&mut link.out, topic, Some(1), body);
+    link.flush().await?;
+    let acknowledged = async {
+        while link.next().await? != (Packet::PubAck { id: 1 }) {}
+        anyhow::Ok(())
+    };
+    timeout(ANSWER_TIMEOUT, acknowledged).await?
 }

@@ -13,8 +13,6 @@ use rand::distr::Alphanumeric;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::binary;
-
 /// Hourly temperatures of one year, in hundredths of a degree Celsius.
 static SEATTLE: LazyLock<Vec<f64>> = LazyLock::new(|| {
     let lines = include_str!("../../../tests/data/seattle-temps.csv").lines();
@@ -29,7 +27,7 @@ const FAULT_HEAT: i32 = 1_500;
 const MEMBERS: [&str; 4] =
     [r#"{"temperature":"#, r#","humidity":"#, r#","pressure":"#, r#","battery":"#];
 
-/// The content of a body. It is a JSON object, unless the variant names another format.
+/// The content of a body. It is always a JSON object.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Payload {
     /// Temperature, humidity, pressure and battery voltage: about 73 bytes.
@@ -41,10 +39,6 @@ pub enum Payload {
     WithTimeAndId,
     /// One random string, in a body of this many bytes.
     Random(usize),
-    /// The default content as a map of CBOR.
-    Cbor,
-    /// The default content as metrics of Sparkplug B. The first body is the birth.
-    Sparkplug,
 }
 
 /// Generates the bodies of one device.
@@ -56,8 +50,6 @@ pub(crate) struct Sensor {
     pressure_pa: i32,
     battery_mv: i32,
     body: Vec<u8>,
-    /// The number of binary bodies so far.
-    count: usize,
 }
 
 impl Sensor {
@@ -71,7 +63,6 @@ impl Sensor {
             battery_mv: random.random_range(3_300..4_100),
             random,
             body: Vec::new(),
-            count: 0,
         }
     }
 
@@ -99,9 +90,6 @@ impl Sensor {
             self.body.extend((&mut self.random).sample_iter(Alphanumeric).take(length));
             return self.body.write_all(br#""}"#);
         }
-        if matches!(self.payload, Payload::Cbor | Payload::Sparkplug) {
-            return self.write_binary(time);
-        }
         self.write_readings(MEMBERS)?;
         if self.payload != Payload::Readings {
             write!(self.body, r#","time":"{}""#, rfc_3339(time))?;
@@ -112,22 +100,6 @@ impl Sensor {
             self.body.push(b'"');
         }
         self.body.write_all(b"}")
-    }
-
-    fn write_binary(&mut self, time: LogTime) -> io::Result<()> {
-        let readings = self.next_readings();
-        let readings =
-            readings.map(|(value, decimals)| value as f32 / 10_f32.powi(decimals.into()));
-        let (mut id, mut text) = ([0; 36], [0; 24]);
-        write_uuid(&mut self.random, &mut id[..])?;
-        if self.payload == Payload::Cbor {
-            write!(&mut text[..], "{}", rfc_3339(time))?;
-            binary::cbor(&mut self.body, readings, &text, &id);
-        } else {
-            binary::sparkplug(&mut self.body, self.count, readings, time, &id);
-        }
-        self.count += 1;
-        Ok(())
     }
 
     /// Formats integers, which is faster than formatting floats. All values are positive.

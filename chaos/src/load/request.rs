@@ -30,7 +30,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// Subscribes `link` to the answers, or announces its metrics, where that is needed.
+    /// Subscribes `link` to the answers where that is needed.
     pub(super) async fn prepare(
         kind: Kind,
         fleet: &Fleet,
@@ -41,12 +41,7 @@ impl Requests {
         if kind == Kind::Reported {
             link.subscribe(TWIN_ANSWERS, 0).await?;
         }
-        let (topic, mut sensor) = (fleet.topic(number), Sensor::new(payload, number));
-        if payload == Payload::Sparkplug {
-            let birth = topic.replace("NDATA", "NBIRTH");
-            codec::put_publish(&mut link.out, &birth, None, sensor.next_body());
-        }
-        Ok(Self { kind, topic, sensor })
+        Ok(Self { kind, topic: fleet.topic(number), sensor: Sensor::new(payload, number) })
     }
 
     /// Appends the request of `slot` to `out`.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::{Payload, Sensor, idle};
-use crate::mqtt::codec::{Packet, put_puback, put_publish};
+use super::idle;
+use crate::mqtt::codec::{Packet, put_puback};
 use crate::mqtt::link::Link;
 
 /// The longest wait for messages.
@@ -58,35 +58,6 @@ impl Subscribers {
             }
         }
         Ok(())
-    }
-
-    /// Publishes at QoS 1 on a topic that all have subscribed to, and returns the deliveries a second.
-    ///
-    /// The subscribers are `window` messages behind at most, on average. The time ends when they have every message.
-    pub async fn broadcast(
-        &mut self,
-        (publisher, topic): (&mut Link, &str),
-        window: u64,
-        duration: Duration,
-    ) -> anyhow::Result<f64> {
-        let (before, each) = (self.count.received.load(Ordering::SeqCst), self.tasks.len() as u64);
-        let (mut sensor, begun) = (Sensor::new(Payload::default(), 0), Instant::now());
-        let (mut sent, mut delivered) = (0, 0);
-        loop {
-            while sent < delivered + window && begun.elapsed() < duration {
-                let id = (sent % window) as u16 + 1;
-                put_publish(&mut publisher.out, topic, Some(id), sensor.next_body());
-                sent += 1;
-            }
-            if delivered == sent {
-                return Ok((sent * each) as f64 / begun.elapsed().as_secs_f64());
-            }
-            publisher.flush().await?;
-            delivered += 1;
-            self.until(before + delivered * each).await?;
-            let answer = publisher.next().await?;
-            ensure!(matches!(answer, Packet::PubAck { .. }), "expected a PUBACK, got {answer:?}");
-        }
     }
 }
 

@@ -17,9 +17,9 @@ use drover_proto::admin::read_stream_request::From as ReadFrom;
 use drover_proto::admin::twins_client::TwinsClient;
 use drover_proto::admin::{
     Authentication, BulkCreateDevicesRequest, ClusterStatus, CopyGroupRequest, CreateDeviceRequest,
-    GetProgressRequest, GetStatusRequest, GetTwinRequest, GroupRecords, InitializeRequest,
-    ListPoliciesRequest, Member, Message, Permission, PutDefinitionRequest, ReadStreamRequest,
-    Secret, ShardProgress, SymmetricKeys, Twin,
+    GetProgressRequest, GetStatusRequest, GetTwinRequest, GroupRecords, InitializeRequest, Member,
+    Message, Permission, PutDefinitionRequest, ReadStreamRequest, Secret, ShardProgress,
+    SymmetricKeys, Twin,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
@@ -104,16 +104,6 @@ impl Admin {
         Ok(Self { endpoints, nodes, ..self.clone() })
     }
 
-    /// A client with the key of another policy, and its own connections.
-    pub async fn with_policy(&self, name: &str) -> anyhow::Result<Self> {
-        let request = self.request(ListPoliciesRequest::default());
-        let listed = ClusterClient::new(self.node(0)).list_policies(request).await?.into_inner();
-        let policy = listed.policies.iter().find(|policy| policy.name == name);
-        let key = &policy.with_context(|| format!("there is no policy {name}"))?.primary_key;
-        let credential = sas::token(HOST, key, Some(name))?.parse()?;
-        Ok(Self { credential, connection_string: connection_string(name, key), ..self.anew() })
-    }
-
     /// The connection string for the command line.
     pub(crate) fn connection_string(&self) -> &str {
         &self.connection_string
@@ -154,16 +144,6 @@ impl Admin {
             Ok(answer?.into_inner())
         })
         .await
-    }
-
-    /// Bytes of keys and values in the snapshot of a shard.
-    pub async fn snapshot_bytes(&self, shard: u32) -> anyhow::Result<u64> {
-        let mut bytes = 0;
-        self.copy_group(shard, |records| {
-            bytes += records.keys.iter().chain(&records.values).map(Vec::len).sum::<usize>();
-        })
-        .await?;
-        Ok(bytes as u64)
     }
 
     /// Passes the records of the group that begins with `shard` to `take`.

@@ -77,8 +77,8 @@ impl Layout {
         Ok(file)
     }
 
-    /// Prepares a folder for a node at `setup` that joins later. Returns the folder, and the node's listeners.
-    pub(super) fn write_spare(&self, setup: &NodeSetup) -> anyhow::Result<(PathBuf, Ports)> {
+    /// Prepares a folder for a node at `setup` that joins later.
+    pub(super) fn write_spare(&self, setup: &NodeSetup) -> anyhow::Result<PathBuf> {
         let home = tempfile::Builder::new().prefix("spare-").tempdir_in(&self.folder)?.keep();
         let own = Addresses::new(&ports::several(PORTS)?, setup, &home);
         let mut table = self.common(&own);
@@ -86,7 +86,7 @@ impl Layout {
         let addresses = addresses.map(|(key, address)| (key, Value::from(address.to_string())));
         extend(&mut table, "node", addresses);
         fs::write(home.join("node.toml"), table.to_string())?;
-        Ok((home, own.ports()))
+        Ok(home)
     }
 
     /// For `DROVER_KEY_FILE`.

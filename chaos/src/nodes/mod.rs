@@ -134,21 +134,7 @@ impl Nodes {
         shards: u32,
         groups: Option<u32>,
     ) -> anyhow::Result<Self> {
-        Self::launch(program::find()?, setups, shards, groups).await
-    }
-
-    /// Like [`Self::start`], with another build of `drover`.
-    pub async fn start_program(program: PathBuf, shape: &Shape) -> anyhow::Result<Self> {
-        let setups = vec![NodeSetup::default(); shape.nodes];
-        Self::launch(program, setups, shape.shards, shape.groups).await
-    }
-
-    pub(crate) async fn launch(
-        program: PathBuf,
-        setups: Vec<NodeSetup>,
-        shards: u32,
-        groups: Option<u32>,
-    ) -> anyhow::Result<Self> {
+        let program = program::find()?;
         let folder = TempDir::with_prefix("drover-chaos-")?;
         let layout = Layout::create(folder.path(), &setups)?;
         let mut processes = Vec::new();
@@ -260,16 +246,6 @@ impl Nodes {
         ensure!(self.processes[node].is_none(), "the node is up already");
         self.processes[node] = Some(spawn(&self.program, &self.layout, node, &self.setups[node])?);
         Ok(())
-    }
-
-    /// The same with other environment variables, which also hold for later restarts.
-    pub fn restart_with(
-        &mut self,
-        node: usize,
-        environment: Vec<(String, String)>,
-    ) -> anyhow::Result<()> {
-        self.setups[node].environment = environment;
-        self.restart(node)
     }
 
     /// The process of a running node. Fails if the node is down.

@@ -1,7 +1,6 @@
 //! A node that joins an existing cluster with an empty folder. After its removal it can join again as a new member.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
@@ -14,8 +13,8 @@ use tokio::process::Command;
 
 use super::admin::Admin;
 use super::files::Layout;
-use super::{NodeSetup, Ports, program};
-use crate::process::{Process, Usage};
+use super::{NodeSetup, program};
+use crate::process::Process;
 
 /// Longer than any attempt to join takes.
 const TOKEN_TTL_S: u32 = 300;
@@ -24,7 +23,6 @@ const TOKEN_TTL_S: u32 = 300;
 pub struct Spare {
     program: PathBuf,
     home: PathBuf,
-    ports: Ports,
     setup: NodeSetup,
     lives: u32,
     process: Option<Process>,
@@ -32,8 +30,8 @@ pub struct Spare {
 
 impl Spare {
     pub(super) fn new(layout: &Layout, setup: NodeSetup) -> anyhow::Result<Self> {
-        let (home, ports) = layout.write_spare(&setup)?;
-        Ok(Self { program: program::find()?, home, ports, setup, lives: 0, process: None })
+        let home = layout.write_spare(&setup)?;
+        Ok(Self { program: program::find()?, home, setup, lives: 0, process: None })
     }
 
     /// Starts a node with an empty folder, which joins with `token`. The previous node must have ended.
@@ -57,20 +55,6 @@ impl Spare {
     pub fn number(&self) -> Option<u32> {
         let text = fs::read_to_string(self.data().join("identity/node")).ok()?;
         text.split('.').next()?.parse().ok()
-    }
-
-    /// The address at which it serves its metrics.
-    pub fn http(&self) -> SocketAddr {
-        self.ports.http
-    }
-
-    /// The address for devices without TLS.
-    pub fn mqtt(&self) -> SocketAddr {
-        self.ports.mqtt
-    }
-
-    pub fn usage(&self) -> anyhow::Result<Usage> {
-        self.process.as_ref().context("the node is down")?.usage()
     }
 
     /// Whether a node is running here. A node that has ended by itself is not.
@@ -112,15 +96,6 @@ impl Admin {
     pub async fn drain(&self, number: u32) -> anyhow::Result<()> {
         self.anywhere(async |node| {
             let request = self.request(DrainNodeRequest { number, keep_replicas: false });
-            MembersClient::new(node).drain_node(request).await.map(drop)
-        })
-        .await
-    }
-
-    /// Makes a node hand over its leaders and sessions, and keep its replicas.
-    pub async fn drain_for_restart(&self, number: u32) -> anyhow::Result<()> {
-        self.anywhere(async |node| {
-            let request = self.request(DrainNodeRequest { number, keep_replicas: true });
             MembersClient::new(node).drain_node(request).await.map(drop)
         })
         .await

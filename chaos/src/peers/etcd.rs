@@ -16,7 +16,7 @@ use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use super::{Peer, START_TIMEOUT, until_ok};
+use super::{Peer, START_TIMEOUT, until_ok, version_of};
 use crate::load::report::Tally;
 use crate::load::{Report, Sensor, closed};
 use crate::ports;
@@ -37,6 +37,10 @@ struct PutRequest {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutResponse {}
+
+pub async fn version() -> anyhow::Result<String> {
+    version_of("etcd", Command::new(PROGRAM).arg("--version")).await
+}
 
 pub async fn start() -> anyhow::Result<Peer> {
     let folder = TempDir::new()?;

@@ -3,7 +3,6 @@
 pub mod etcd;
 pub mod mosquitto;
 pub mod nats;
-pub mod nginx;
 pub mod postgres;
 
 use std::net::SocketAddr;
@@ -11,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tempfile::TempDir;
+use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use crate::process::{Process, Usage};
@@ -49,6 +49,15 @@ pub fn total<'a>(processes: impl Iterator<Item = &'a Process>) -> anyhow::Result
         sum.written_bytes += usage.written_bytes;
     }
     Ok(sum)
+}
+
+/// A name and the first version that `command` prints, as in "NATS 2.9.10". Its status is ignored, because mosquitto's help fails.
+async fn version_of(name: &str, command: &mut Command) -> anyhow::Result<String> {
+    let output = command.output().await.with_context(|| format!("starting {name}"))?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut words = text.split_whitespace().map(|word| word.trim_start_matches('v'));
+    let version = words.find(|word| word.starts_with(|it: char| it.is_ascii_digit()));
+    Ok(format!("{name} {}", version.with_context(|| format!("{name} prints no version"))?))
 }
 
 /// Repeats `attempt` until it succeeds. When the time is up, it returns the last error.

@@ -5,12 +5,16 @@ use std::fs;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use super::{Peer, START_TIMEOUT, until_ok};
+use super::{Peer, START_TIMEOUT, until_ok, version_of};
 use crate::fleet::Fleet;
 use crate::ports;
 use crate::process::Process;
 
 const PROGRAM: &str = "/usr/sbin/mosquitto";
+
+pub async fn version() -> anyhow::Result<String> {
+    version_of("mosquitto", Command::new(PROGRAM).arg("-h")).await
+}
 
 pub async fn start() -> anyhow::Result<Peer> {
     let folder = TempDir::new()?;

@@ -10,7 +10,7 @@ use anyhow::ensure;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use super::{Peer, START_TIMEOUT, until_ok};
+use super::{Peer, START_TIMEOUT, until_ok, version_of};
 use crate::fleet::Fleet;
 use crate::mqtt::codec::{Packet, put_publish};
 use crate::ports;
@@ -18,6 +18,10 @@ use crate::process::Process;
 
 const PROGRAM: &str = "/usr/sbin/nats-server";
 const NODES: usize = 3;
+
+pub async fn version() -> anyhow::Result<String> {
+    version_of("NATS", Command::new(PROGRAM).arg("--version")).await
+}
 
 pub async fn start() -> anyhow::Result<Peer> {
     let folder = TempDir::new()?;

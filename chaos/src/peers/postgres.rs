@@ -8,13 +8,17 @@ use anyhow::{Context as _, Result, ensure};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use super::{Peer, START_TIMEOUT, until_ok};
+use super::{Peer, START_TIMEOUT, until_ok, version_of};
 use crate::process::Process;
 use crate::{command, ports};
 
 const LISTEN: [&str; 2] = ["--listen_addresses=127.0.0.1", "--unix_socket_directories="];
 /// All data fits into its cache. It also skips fsync, which favours its `COPY`.
 const SETTINGS: [&str; 3] = ["--shared_buffers=2GB", "--max_wal_size=8GB", "--fsync=off"];
+
+pub async fn version() -> Result<String> {
+    version_of("PostgreSQL", program("postgres")?.arg("--version")).await
+}
 
 /// The user `postgres` needs no password.
 pub async fn start() -> Result<Peer> {

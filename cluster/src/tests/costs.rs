@@ -1,6 +1,6 @@
 //! Bounds the log entries, fsyncs, bytes and reads of an ordinary day, in simulated time.
 //!
-//! The loads are those of the first rows of `make bench`, with fewer devices. Each device sends once a second.
+//! The loads resemble the row `day` of `make bench`, with fewer devices. Each device sends once a second.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -263,7 +263,7 @@ async fn one_message_a_second_causes_little_bookkeeping() {
     });
 }
 
-/// The row `trickle`, with more rules. The test saves the checkpoints of the session, as `node/mqtt` does for a quiet back end.
+/// One message a second, with rules, a route and a session. The test saves the checkpoints of the session, as `node/mqtt` does for a quiet back end.
 #[tokio::test(start_paused = true)]
 async fn a_contact_and_a_persistent_session_add_few_writes_to_one_message_a_second() {
     const CONTACT: &str = r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;

@@ -1,32 +1,26 @@
-//! The references for the cost of a message: mosquitto with PostgreSQL, and a bare append and fsync.
+//! The reference for the cost of a message: mosquitto with PostgreSQL.
 
 use std::fmt::Write as _;
-use std::fs::File;
-use std::io::Write as _;
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
-use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::Instant;
 
-use super::meter::{Plan, Values, WRITTEN};
+use super::meter::{Plan, Values};
 use crate::bench::compare::CPU;
 use crate::fleet::Fleet;
-use crate::load::{Payload, Sensor};
 use crate::mqtt::codec::{Packet, put_puback};
 use crate::mqtt::link::Link;
 use crate::peers::{mosquitto, postgres};
-use crate::process::device_written_bytes;
 
 const SCHEMA: &str = "CREATE TABLE readings (device text, time timestamptz, temperature float8, \
     humidity float8, pressure float8, battery float8); CREATE INDEX ON readings (device, time);\n";
 const COLUMNS: [&str; 5] = ["time", "temperature", "humidity", "pressure", "battery"];
 const COPY_EVERY: Duration = Duration::from_secs(1);
-const APPENDS: u32 = 1_000;
 
 /// This process forwards the messages from mosquitto to PostgreSQL. Its CPU time does not count.
 pub(super) async fn broker_and_database(plan: Plan) -> anyhow::Result<Values> {
@@ -69,18 +63,4 @@ async fn forward(mut link: Link, database: SocketAddr) -> anyhow::Result<()> {
         copy.push_str("\\.\n");
         input.write_all(copy.as_bytes()).await.context("psql has ended")?;
     }
-}
-
-/// Each fsync writes the same blocks at any pace, so this does not pause between messages.
-pub(super) async fn append() -> anyhow::Result<Values> {
-    let folder = TempDir::new()?;
-    let mut file = File::create(folder.path().join("messages"))?;
-    let mut sensor = Sensor::new(Payload::WithTime, 0);
-    let before = device_written_bytes().await?;
-    for _ in 0..APPENDS {
-        file.write_all(sensor.next_body())?;
-        file.sync_data()?;
-    }
-    let written = device_written_bytes().await? - before;
-    Ok(Values::from([(WRITTEN, written as f64 / 1e3 / f64::from(APPENDS))]))
 }

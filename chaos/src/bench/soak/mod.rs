@@ -16,9 +16,8 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::figures::System;
-use super::hub::SHARDS;
+use super::hub::{SHARDS, counter};
 use super::incidents::Incidents;
-use super::sealing::counter;
 use super::site::{Disturbance, ROUTE, RULE, Site, backlog};
 use super::{Options, Row, Sitting, input};
 use crate::load::report::Tally;

@@ -4,9 +4,8 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
-use crate::bench::plots::{WIDTH, head};
-
 /// Sizes of the plots, in SVG units.
+const WIDTH: f64 = 800.0;
 const LEFT: f64 = 60.0;
 const RIGHT: f64 = WIDTH - 30.0;
 const HEIGHT: f64 = 110.0;
@@ -124,6 +123,14 @@ impl Samples {
         }
         Ok(svg + "</svg>\n")
     }
+}
+
+/// The start of an SVG file, with its background.
+fn head(height: f64) -> String {
+    format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"12\">\n\
+         <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
+    )
 }
 
 #[cfg(test)]

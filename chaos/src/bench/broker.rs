@@ -1,59 +1,65 @@
-//! Kinds of load that take turns on one cluster: Azure's dialect, a device's own topic with and without a subscriber, and
-//! payloads that are decoded. Each has 100 connections with a window of 16.
+//! Measures the MQTT broker. Three loads take turns on one cluster: Azure's dialect, and a device's own topic with and without a
+//! subscriber. Each has 100 connections with a window of 16.
 
 use std::time::Duration;
 
-use anyhow::ensure;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::time::{Instant, sleep};
+use anyhow::{Context as _, ensure};
+use serde_json::json;
+use tokio::time::{Instant, timeout};
 
-use super::clients::{
-    PARALLEL, SESSIONS_PER_USER, TELEMETRY, back_end, devices, disconnect, sensors,
-};
-use crate::bench::figures::System;
-use crate::bench::hub::{DEVICES, SETTLE, SHARDS, start};
-use crate::bench::{Row, Sitting};
-use crate::fleet::Fleet;
+use super::figures::System;
+use super::hub::{DEVICES, SETTLE, SHARDS, start};
+use super::{Row, Sitting};
+use crate::fleet::{Credentials, Fleet};
 use crate::load::subscribers::Subscribers;
-use crate::load::{Kind, Payload, closed};
+use crate::load::{Kind, closed};
+use crate::mqtt::broker::PASSWORD;
+use crate::mqtt::codec::put_disconnect;
+use crate::mqtt::link::{CONNECT_TIMEOUT, Link};
 use crate::nodes::Nodes;
-use crate::peers;
+use crate::peers::{self, until_ok};
 
 /// The rate of a load, and the CPU time of all nodes.
-pub(in crate::bench) type Metrics = [&'static str; 2];
+pub(super) type Metrics = [&'static str; 2];
 
-pub(in crate::bench) const AZURE: Metrics =
+pub(super) const AZURE: Metrics =
     ["a second, Azure's dialect", "CPU us a message, Azure's dialect"];
-pub(in crate::bench) const OWNED: Metrics = ["a second, own topic", "CPU us a message, own topic"];
-pub(in crate::bench) const SUBSCRIBED: Metrics =
+pub(super) const OWNED: Metrics = ["a second, own topic", "CPU us a message, own topic"];
+pub(super) const SUBSCRIBED: Metrics =
     ["a second, to a persistent subscriber", "CPU us a message, to a persistent subscriber"];
-pub(in crate::bench) const JSON: Metrics = ["a second, JSON", "CPU us a message, JSON"];
-pub(in crate::bench) const CBOR: Metrics = ["a second, CBOR", "CPU us a message, CBOR"];
-pub(in crate::bench) const SPARKPLUG: Metrics =
-    ["a second, Sparkplug", "CPU us a message, Sparkplug"];
 
 const CONNECTIONS: usize = 100;
 const WINDOW: u16 = 16;
 const WARM_UP: Duration = Duration::from_secs(1);
-const CBOR_TYPE: &str =
-    r#"{"own": ["{device}/#"], "up": [{"topic": "{device}/telemetry", "decode": "cbor"}]}"#;
+const PATIENCE: Duration = Duration::from_mins(1);
+
+pub(super) async fn all(sitting: &mut Sitting) {
+    if !sitting.options.wants(Row::Owned) {
+        return;
+    }
+    if !sitting.options.alone {
+        let result = nats(sitting).await;
+        sitting.note("a subscriber of NATS", result);
+    }
+    let result = owned(sitting).await;
+    sitting.note("own topics", result);
+}
 
 struct Load {
     metrics: Metrics,
     publishers: Fleet,
-    payload: Payload,
     /// Its last client subscribes to this filter at QoS 1, with a persistent session.
     subscriber: Option<(Fleet, &'static str)>,
 }
 
 impl Load {
     fn new(metrics: Metrics, publishers: Fleet) -> Self {
-        Self { metrics, publishers, payload: Payload::default(), subscriber: None }
+        Self { metrics, publishers, subscriber: None }
     }
 
     fn plan(&self, duration: Duration) -> closed::Plan {
         let plan = closed::Plan::new(Kind::Telemetry, CONNECTIONS, WINDOW, duration);
-        closed::Plan { payload: self.payload, warm_up: Duration::ZERO, ..plan }
+        closed::Plan { warm_up: Duration::ZERO, ..plan }
     }
 
     /// Returns the figures of [`Metrics`]. A turn ends when the subscriber has every message, so a backlog counts.
@@ -91,13 +97,13 @@ impl Load {
     }
 }
 
-fn add(sitting: &mut Sitting, (row, system): (Row, System), metrics: Metrics, runs: &[[f64; 2]]) {
+fn add(sitting: &mut Sitting, system: System, metrics: Metrics, runs: &[[f64; 2]]) {
     for (index, metric) in metrics.into_iter().enumerate() {
-        sitting.add(row, system, metric, runs.iter().map(|run| run[index]).collect());
+        sitting.add(Row::Owned, system, metric, runs.iter().map(|run| run[index]).collect());
     }
 }
 
-pub(super) async fn nats(sitting: &mut Sitting) -> anyhow::Result<()> {
+async fn nats(sitting: &mut Sitting) -> anyhow::Result<()> {
     let peer = peers::nats::start().await?;
     let fleet = Fleet::broker(peer.addresses.clone());
     // For a filter with `#`, NATS needs two consumers, which exceed its limit of open deliveries.
@@ -106,64 +112,28 @@ pub(super) async fn nats(sitting: &mut Sitting) -> anyhow::Result<()> {
     for _ in 0..sitting.options.repeats() {
         runs.push(load.turn(sitting.options.short_duration(), || Ok(peer.usage()?.cpu)).await?);
     }
-    add(sitting, (Row::Owned, System::Nats), load.metrics, &runs);
+    add(sitting, System::Nats, load.metrics, &runs);
     Ok(())
 }
 
-/// The row `sessions` has 100,000 offline sessions.
-pub(super) async fn owned(sitting: &mut Sitting, row: Row) -> anyhow::Result<()> {
+async fn owned(sitting: &mut Sitting) -> anyhow::Result<()> {
     let (nodes, azure) = start(3, SHARDS).await?;
     nodes.admin().create_devices(&azure, 0..CONNECTIONS).await?;
-    let sensors = sensors(&nodes, CONNECTIONS).await?;
-    let subscriber = Some((back_end(&nodes, 0).await?, "#"));
+    let sensors = sensors(&nodes).await?;
+    let subscriber = Some((back_end(&nodes).await?, "#"));
     let loads = [
         Load::new(AZURE, nodes.fleet(DEVICES)),
         Load::new(OWNED, sensors.clone()),
-        Load { subscriber, ..Load::new(SUBSCRIBED, sensors.clone()) },
+        Load { subscriber, ..Load::new(SUBSCRIBED, sensors) },
     ];
-    check_decoding(&nodes, &loads[1..2]).await?;
-    if row == Row::Sessions {
-        leave_sessions(&nodes, &sensors, sitting.options.scaled(100_000)).await?;
-        sleep(SETTLE).await;
-    }
-    take_turns(sitting, row, nodes, &loads).await
-}
-
-/// Each session has a filter at QoS 1 for the topic of one publisher. So every message is owed to many of them.
-async fn leave_sessions(nodes: &Nodes, publishers: &Fleet, count: usize) -> anyhow::Result<()> {
-    let mut users = Vec::new();
-    for user in 1..=count.div_ceil(SESSIONS_PER_USER) {
-        users.push(Fleet { clean_session: false, ..back_end(nodes, user).await? });
-    }
-    let leave = async |number: usize| {
-        let mut link = users[number / SESSIONS_PER_USER].connect(number).await?;
-        link.subscribe(&publishers.topic(number % CONNECTIONS), 1).await?;
-        disconnect(link).await
-    };
-    stream::iter(0..count).map(&leave).buffer_unordered(PARALLEL).try_collect().await
-}
-
-pub(super) async fn decoders(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let (nodes, _) = start(3, SHARDS).await?;
-    nodes.admin().define("device-type", "cbor", CBOR_TYPE).await?;
-    let cbor = devices(&nodes, "cbor", ("cbor-{n}", TELEMETRY), CONNECTIONS).await?;
-    let edge_node = ("plant:node-{n}", "spBv1.0/plant/NDATA/node-{n}");
-    let sparkplug = devices(&nodes, "sparkplug", edge_node, CONNECTIONS).await?;
-    let loads = [
-        Load::new(JSON, sensors(&nodes, CONNECTIONS).await?),
-        Load { payload: Payload::Cbor, ..Load::new(CBOR, cbor) },
-        Load { payload: Payload::Sparkplug, ..Load::new(SPARKPLUG, sparkplug) },
-    ];
-    check_decoding(&nodes, &loads).await?;
-    take_turns(sitting, Row::Decoders, nodes, &loads).await
+    check_decoding(&nodes, &loads[1]).await?;
+    take_turns(sitting, nodes, &loads).await
 }
 
 /// The hub also acknowledges a message that it denies or cannot decode, and that is less work.
-async fn check_decoding(nodes: &Nodes, loads: &[Load]) -> anyhow::Result<()> {
-    for load in loads {
-        let plan = closed::Plan { requests_max: Some(1), ..load.plan(SETTLE * 4) };
-        closed::run(&load.publishers, &plan).await?;
-    }
+async fn check_decoding(nodes: &Nodes, load: &Load) -> anyhow::Result<()> {
+    let plan = closed::Plan { requests_max: Some(1), ..load.plan(SETTLE * 4) };
+    closed::run(&load.publishers, &plan).await?;
     let mut count = 0;
     for shard in 0..SHARDS {
         let stream = nodes.admin().stream(0, shard, u64::MAX).await?;
@@ -175,17 +145,12 @@ async fn check_decoding(nodes: &Nodes, loads: &[Load]) -> anyhow::Result<()> {
             count += 1;
         }
     }
-    ensure!(count >= loads.len() * CONNECTIONS, "only {count} messages are stored");
+    ensure!(count >= CONNECTIONS, "only {count} messages are stored");
     Ok(())
 }
 
 /// Each round begins with another load, because the store grows.
-async fn take_turns(
-    sitting: &mut Sitting,
-    row: Row,
-    mut nodes: Nodes,
-    loads: &[Load],
-) -> anyhow::Result<()> {
+async fn take_turns(sitting: &mut Sitting, mut nodes: Nodes, loads: &[Load]) -> anyhow::Result<()> {
     let mut runs = vec![Vec::new(); loads.len()];
     for round in 0..sitting.options.repeats() {
         for index in (0..loads.len()).map(|step| (round + step) % loads.len()) {
@@ -195,7 +160,39 @@ async fn take_turns(
         }
     }
     for (load, runs) in loads.iter().zip(runs) {
-        add(sitting, (row, System::Drover3), load.metrics, &runs);
+        add(sitting, System::Drover3, load.metrics, &runs);
     }
     nodes.check_alive()
+}
+
+/// Creates devices of the type `generic`.
+async fn sensors(nodes: &Nodes) -> anyhow::Result<Fleet> {
+    let fleet = Fleet {
+        username: Some("{id}".to_owned()),
+        topic: "{id}/telemetry".to_owned(),
+        credentials: Credentials::Password(PASSWORD.to_owned()),
+        ..nodes.fleet("sensor-{n}")
+    };
+    nodes.admin().create_with_password((0..CONNECTIONS).map(|it| fleet.id(it)), "generic").await?;
+    Ok(fleet)
+}
+
+/// Creates a user that may use all topics. Its clients connect to one node, which knows it already.
+async fn back_end(nodes: &Nodes) -> anyhow::Result<Fleet> {
+    let name = "user".to_owned();
+    nodes.admin().create_user(&name, json!({"publish": ["#"], "subscribe": ["#"]})).await?;
+    let address = nodes.fleet(DEVICES).addresses[0];
+    let credentials = Credentials::Password(PASSWORD.to_owned());
+    let fleet = Fleet { username: Some(name), credentials, ..Fleet::broker(vec![address]) };
+    let link = until_ok("a new user logs in", PATIENCE, async || fleet.connect(0).await).await?;
+    disconnect(link).await?;
+    Ok(fleet)
+}
+
+/// Returns when the broker has closed the connection.
+async fn disconnect(mut link: Link) -> anyhow::Result<()> {
+    put_disconnect(&mut link.out);
+    link.flush().await?;
+    let closed = async { while link.fill().await.is_ok() {} };
+    timeout(CONNECT_TIMEOUT, closed).await.context("a connection stays open after DISCONNECT")
 }

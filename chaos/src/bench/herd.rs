@@ -1,4 +1,4 @@
-//! Measures the reconnect of ten thousand devices after a node dies, and twenty thousand devices that publish as fast as they can.
+//! Measures the reconnect of ten thousand devices after a node dies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,20 +8,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::figures::System;
-use super::hub::{SETTLE, SHARDS, start, until_spread};
+use super::hub::{DEVICES, SETTLE, SHARDS, start};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::report::Tally;
-use crate::load::{Kind, Report, closed, herd, idle};
+use crate::load::{Report, herd, idle};
 use crate::mqtt::link::Link;
-use crate::nodes::{Nodes, status};
+use crate::nodes::Nodes;
 use crate::process::{file_limit, raise_file_limit};
 
-const DEVICES: &str = "bench-{n}";
 const HERD: usize = 10_000;
-const CROWD: usize = 20_000;
-/// Makes the run long enough for each connection to send many messages.
-const CROWD_TIMES: u32 = 4;
 /// The node that is killed.
 const KILLED: usize = 2;
 /// Devices that need longer to reconnect fail the measurement.
@@ -37,36 +33,6 @@ pub(super) async fn all(sitting: &mut Sitting) {
         let result = stampede(sitting).await;
         sitting.note("herd", result);
     }
-    if sitting.options.wants(Row::Overload) {
-        let result = overload(sitting).await;
-        sitting.note("overload", result);
-    }
-}
-
-/// Every device publishes again as soon as it gets its acknowledgement. No connection should be lost and no leader should change.
-async fn overload(sitting: &mut Sitting) -> anyhow::Result<()> {
-    // The limit on open files may allow fewer connections. The table shows how many there were.
-    raise_file_limit(FILES).await?;
-    let files = usize::try_from(file_limit()?.saturating_sub(FILES_BESIDE))?;
-    let count = sitting.options.scaled(CROWD).min(files);
-    let (mut nodes, fleet) = start(3, SHARDS).await?;
-    nodes.admin().create_devices(&fleet, 0..count).await?;
-    let terms = async || anyhow::Ok(status::terms(&nodes.admin().status().await?));
-    let duration = sitting.options.duration() * CROWD_TIMES;
-    let plan = closed::Plan::new(Kind::Telemetry, count, 1, duration);
-    until_spread(&nodes).await?;
-    let before: u64 = terms().await?;
-    let report = closed::run(&fleet, &plan).await?;
-    let after: u64 = terms().await?;
-    tracing::info!(%report, "the crowd has gone");
-    let drover = System::Drover3;
-    sitting.add(Row::Overload, drover, "connections", vec![count as f64]);
-    sitting.add(Row::Overload, drover, "a second", vec![report.per_second]);
-    sitting.add(Row::Overload, drover, "p99 ms", vec![report.p99_ms]);
-    sitting.add(Row::Overload, drover, "leader changes", vec![(after - before) as f64]);
-    let lost = report.failed_connections as f64 + report.unanswered as f64;
-    sitting.add(Row::Overload, drover, "connections lost or without an answer", vec![lost]);
-    nodes.check_alive()
 }
 
 /// Connects all devices to one node by TLS and kills it. All reconnect to the two others at once.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use drover_cluster::storage::segments::plan::Sealing;
 use drover_cluster::storage::{
     self, Order, ScanLimit, Storage, Table, Write, keys, manifest, state,
 };
@@ -102,9 +101,6 @@ fn fill_shard(
         replica.propose(received, &ids[number], DeviceChange::Telemetry(telemetry))?;
     }
     replica.seal(&sealing, now())?;
-    if traffic.seals_rest {
-        replica.seal(&Sealing { merge_ms_max: sealing.span_ms, ..sealing }, now())?;
-    }
     let stored = state::stream(&*storage, shard)?.next.get();
     ensure!(stored == items, "shard {shard} has stored {stored} of {items} items");
     Ok(())

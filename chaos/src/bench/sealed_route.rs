@@ -8,8 +8,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::figures::System;
-use super::hub::{DEVICES, SETTLE, SHARDS};
-use super::sealing::{SEALED_MESSAGES, counter};
+use super::hub::{DEVICES, SEALED_MESSAGES, SETTLE, SHARDS, counter};
 use super::{Row, Sitting};
 use crate::load::payload::now;
 use crate::load::{Kind, closed};

@@ -25,8 +25,6 @@ const NETWORK_MS: Range<u64> = 20..200;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Traffic {
     pub(super) devices: usize,
-    /// The first so many devices deliver each message a day late.
-    pub(super) late: usize,
     pub(super) payload: Payload,
     /// The length of a round.
     pub(super) every_ms: u64,
@@ -34,8 +32,6 @@ pub(super) struct Traffic {
     pub(super) end: LogTime,
     pub(super) shards: u32,
     pub(super) sealing: Sealing,
-    /// Whether the last hours are sealed even in a shard that would wait for more messages.
-    pub(super) seals_rest: bool,
 }
 
 impl Traffic {
@@ -43,14 +39,12 @@ impl Traffic {
     pub(super) fn until_now(devices: usize, hours: u64) -> Self {
         Self {
             devices,
-            late: 0,
             payload: Payload::WithTime,
             every_ms: MINUTE_MS,
             hours,
             end: floor(now(), MINUTE_MS),
             shards: SHARDS,
             sealing: Sealing::default(),
-            seals_rest: false,
         }
     }
 
@@ -88,12 +82,11 @@ impl Traffic {
         (0..self.rounds()).flat_map(move |round| {
             let start = self.times().start.plus_ms(round * self.every_ms);
             let arrival = |&(number, place_ms): &(usize, u64)| {
-                let sent = start.plus_ms(place_ms + random.random_range(JITTER_MS));
-                let measured = if number < self.late { sent.minus_ms(DAY_MS) } else { sent };
+                let measured = start.plus_ms(place_ms + random.random_range(JITTER_MS));
                 Arrival {
                     number,
                     measured,
-                    received: sent.plus_ms(random.random_range(NETWORK_MS)),
+                    received: measured.plus_ms(random.random_range(NETWORK_MS)),
                 }
             };
             let mut arrivals: Vec<_> = places.iter().map(arrival).collect();
