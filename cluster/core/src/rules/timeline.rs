@@ -6,11 +6,12 @@
 
 use minicbor::{Decode, Encode};
 
+use crate::alarm::BUDGET_DELAY_MS;
 use crate::ids::{LogTime, Offset};
 use crate::readings::clock::LATE_MS;
 
-/// A backlog has ended when it has made no progress for this long.
-pub const QUIET_MS: u64 = 10_000;
+/// A backlog has ended when it has made no progress for this long. Late alarms and actions beyond a budget wait equally long.
+pub const QUIET_MS: u64 = BUDGET_DELAY_MS;
 /// A clock is wrong when its samples are old for this long, and their lag does not shrink.
 const STALL_MS: u64 = 60_000;
 /// A clock that runs too fast looks like an endless backlog, so alarms and commands wait for at most this long.

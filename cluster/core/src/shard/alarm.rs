@@ -28,7 +28,7 @@ pub const COMMENT_CHARACTERS_MAX: usize = 1_000;
 pub const COMMENTS_MAX: usize = 20;
 /// How long an alarm is remembered after its end. The stream keeps its events as long as all others.
 const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
-/// How long each action of a rule with `onClear` waits beyond its budget. A late alarm waits as long.
+/// How long each action of a rule with `onClear` waits beyond its budget.
 pub const BUDGET_DELAY_MS: u64 = 10_000;
 
 /// Follows the name of a rule in the names of its further alarms: `RULE:@action`, and `RULE:@1` for an event.
