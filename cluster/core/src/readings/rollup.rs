@@ -8,12 +8,13 @@ use minicbor::bytes::ByteVec;
 use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
+use super::import::name_hash;
 use super::samples::Sample;
 use super::steps::{Area, Span};
 use super::{Bucket, is_double, number, shortest, visit};
 use crate::document::Value;
 use crate::encoding::{Decoded, Encoded, Write};
-use crate::ids::{LogTime, Offset, stable_hash};
+use crate::ids::{LogTime, Offset};
 use crate::query::Partial;
 
 pub const HOUR_MS: u64 = 3_600_000;
@@ -148,7 +149,7 @@ impl Day {
     }
 
     pub fn admitted(&self) -> Admitted {
-        Admitted(self.names().map(|name| stable_hash(name.bytes())).collect())
+        Admitted(self.names().map(name_hash).collect())
     }
 
     /// An estimate of its memory.
@@ -269,7 +270,7 @@ impl OpenDay {
             if !is_wanted(name) {
                 return ControlFlow::Continue(());
             }
-            let hash = stable_hash(name.bytes());
+            let hash = name_hash(name);
             if self.admitted.0.len() < NAMES_MAX && self.admitted.0.insert(hash) {
                 grown += HASH_BYTES;
             }
