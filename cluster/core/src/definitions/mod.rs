@@ -99,6 +99,7 @@ pub use mqtt_user::{
     Access, BackEnd, ClientNames, Fleet, MQTT_USERS_MAX, MqttUser, Role, TopicAction, TopicGrants,
 };
 pub use notification::Notification;
+pub use placeholders::rounded;
 pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use properties::{Properties, WrittenBy};
 pub use receiver::{BUILT_IN_URL, Receiver};

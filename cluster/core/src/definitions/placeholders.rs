@@ -69,8 +69,8 @@ pub(crate) fn shown(name: &str, value: &Datum<'_>) -> String {
     }
 }
 
-/// Two decimals, or three significant digits below 1.
-fn rounded(number: f64) -> String {
+/// A number for people: at most two decimals, or three significant digits below 1.
+pub fn rounded(number: f64) -> String {
     if number != 0.0 && !(1e-9..1e21).contains(&number.abs()) {
         return format!("{number:.2e}");
     }

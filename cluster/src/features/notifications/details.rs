@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drover_core::alarm::Alarm;
 use drover_core::alarm::notices::Details;
 use drover_core::change::Refusal;
-use drover_core::definitions::{Definition, DeviceType, Kind, Rule};
+use drover_core::definitions::{self, Definition, DeviceType, Kind, Rule};
 use drover_core::document::Value;
 use drover_core::history_cutoff::Visible;
 use drover_core::ids::{DeviceId, ShardId};
@@ -157,15 +157,15 @@ fn values(
     found.into_iter().take(VALUES_MAX).map(with_unit).collect()
 }
 
-/// A number as the console shows it. Without `decimals`, it has at most two, or three significant digits below 1.
+/// A number with the `decimals` of its type. Without them, it is rounded as in the text of an alarm.
 /// `None`: the text stays as it is.
 fn rounded(name: &str, text: &str, decimals: Option<u32>) -> Option<String> {
     let number = text.parse::<f64>().ok().filter(|_| !text.contains(char::is_alphabetic))?;
-    let zeros = (0..20).take_while(|power| number.abs() * 10_f64.powi(*power) < 1.0).count();
-    let is_long = text.split_once('.').is_some_and(|(_, fraction)| fraction.len() > 2 + zeros);
-    let usual = (is_long && !is_coordinate(name)).then_some(2 + zeros);
-    let places = decimals.map(|places| places as usize).or(usual)?;
-    Some(format!("{number:.places$}"))
+    if let Some(places) = decimals.map(|places| places as usize) {
+        return Some(format!("{number:.places$}"));
+    }
+    let is_long = text.split_once('.').is_some_and(|(_, fraction)| fraction.len() > 2);
+    (is_long && !is_coordinate(name)).then(|| definitions::rounded(number))
 }
 
 fn shown(value: &Value) -> Option<String> {
@@ -187,6 +187,7 @@ mod tests {
             ("power", "7.174405055381637", Some(1), "7.2"),
             ("power", "-0.0123456", None, "-0.0123"),
             ("power", "0.51234", None, "0.512"),
+            ("power", "7.1034", None, "7.1"),
             ("power", "21.5", None, "21.5"),
             ("power", "1.2345e-30", None, "1.2345e-30"),
             ("state", "true", Some(1), "true"),
