@@ -406,8 +406,10 @@ impl ShardState {
             self.addresses.clear();
             self.actors.stop_all();
         }
-        if was.serving != leadership.serving {
-            info!(shard = %self.shard, term = leadership.term, serving = leadership.serving, "leadership");
+        // All shards of a group change together, so only the first one logs it.
+        let span = self.context.group.span();
+        if was.serving != leadership.serving && span.first() == Some(self.shard) {
+            info!(group = %span.group(), term = leadership.term, serving = leadership.serving, "leadership");
         }
         if leadership.serving {
             self.context.begin_term(leadership.term);
