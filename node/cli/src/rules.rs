@@ -22,6 +22,8 @@ use super::{Failure, times};
 const KIND: &str = "rule";
 /// The kind of the definition that stops automatic commands, and its only name.
 const HALT: (&str, &str) = ("halt", "commands");
+/// A put always writes a severity. It is this one if the caller gives none.
+const DEFAULT_SEVERITY: &str = "medium";
 
 #[derive(Debug, Subcommand)]
 #[command(mut_subcommands = about(
@@ -82,7 +84,7 @@ pub(super) struct Put {
     #[arg(long, value_name = "CONDITION")]
     until: Option<String>,
     /// The severity of the alarm: low, medium, high or critical. With none, the rule only acts.
-    #[arg(long, value_name = "SEVERITY", default_value = "medium")]
+    #[arg(long, value_name = "SEVERITY", default_value = DEFAULT_SEVERITY)]
     alarm: String,
     /// Raise one alarm for each different text, such as each alert of a lift. Acknowledging clears it.
     #[arg(long)]

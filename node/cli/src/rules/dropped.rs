@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
+use super::DEFAULT_SEVERITY;
+
 /// These say where the rule is on, and a put carries them over.
 const ROLLOUT: [&str; 3] = ["enabled", "canary", "stable"];
 /// Several options fill each of these, so a put can drop a part of one.
 const COMPOSED: [&str; 3] = ["group", "onClear", "schedule"];
-/// A put always writes a severity. It is this one if the caller gives none.
-const DEFAULT_SEVERITY: &str = "medium";
 
 /// Each setting of the `old` document that the `new` one lacks, with its value as JSON.
 pub(super) fn settings(old: &Value, new: &Value) -> Vec<String> {
