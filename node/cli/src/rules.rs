@@ -299,6 +299,11 @@ fn canary(document: &Value) -> Option<u64> {
     document["canary"].as_u64().filter(|share| *share < 100)
 }
 
+/// Whether the rule raises no alarm.
+fn only_acts(document: &Value) -> bool {
+    document["alarm"] == "none"
+}
+
 /// The version of a rule that stays on beside a canary.
 fn stable(rule: &Definition) -> Option<Printed> {
     let mut whole = Printed::document(&rule.document);

@@ -63,6 +63,10 @@ async fn a_rule_names_the_devices_that_cannot_fire_and_explains_its_verdicts() -
     let other = r#"rules test draft --document {"when":"t>1","devices":"tags.limit=9"}"#;
     let other = printed(&nodes, &format!("{other} --device truck-0")).await?;
     assert!(other.contains("does not watch truck-0"), "{other}");
+    let acting = r#"{"when":"cargo_c>8","alarm":"none","desired":{"fan":1}}"#;
+    let acting = format!("rules test draft --document {acting} --device truck-0 --since 1h");
+    let acting = printed(&nodes, &acting).await?;
+    assert!(acting.contains("VERDICT RULE"), "{acting}");
     let missing = run(&nodes, 0, "rules test warm --device nobody").await.expect_err("it is none");
     assert!(missing.to_string().contains("there is no"), "{missing}");
 

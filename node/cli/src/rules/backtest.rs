@@ -12,9 +12,10 @@ use drover_proto::admin::{
 };
 use humantime::format_duration;
 use prost_types::Timestamp;
+use serde_json::Value;
 use tokio::time::Instant;
 
-use super::KIND;
+use super::{KIND, only_acts};
 use crate::client::Client;
 use crate::json::{self, object_argument};
 use crate::output::{Form, Output, Table, counted};
@@ -72,8 +73,9 @@ pub(super) async fn test(test: Test, client: &Client, out: &mut Output<'_>) -> R
     let stored = definitions::all(client, KIND).await?.into_iter().find(|rule| rule.name == name);
     // A version that is not defined yet is compared with the one that is.
     let has_other = !document.is_empty() && stored.is_some();
-    let stored = stored.map(|rule| rule.document).unwrap_or_default();
-    let tested = if document.is_empty() { stored.clone() } else { document.clone() };
+    let stored = stored.as_ref().map(definitions::document).unwrap_or_default();
+    // An empty text is no JSON, so the stored rule is tested then.
+    let tested: Value = drover_core::json::from_str(&document).unwrap_or_else(|_| stored.clone());
     let compared = if has_other {
         client.call(CompareRuleRequest { name, document, since: Some(since) }).await?
     } else {
@@ -101,7 +103,7 @@ pub(super) async fn test(test: Test, client: &Client, out: &mut Output<'_>) -> R
     }
     let Some(present) = &compared.present else { return Ok(()) };
     out.line(&format!("the present version: {}", outcome(present, &stored)))?;
-    print_difference(&compared, ["new", "present"], out)
+    print_difference(&compared, ["new", "present"], &tested, out)
 }
 
 pub(super) async fn canary(
@@ -110,40 +112,48 @@ pub(super) async fn canary(
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let since = times::optional(canary.since.as_deref())?;
-    let request = CompareRuleRequest { name: canary.name, document: String::new(), since };
+    let request = CompareRuleRequest { name: canary.name.clone(), document: String::new(), since };
     let compared = client.call(request).await?;
     if out.form() == Form::Json {
         return out.json(&json::of(&compared));
     }
+    let rule = definitions::document(&definitions::get(client, KIND, &canary.name).await?);
     let mut table = Table::new(&["SINCE", &json::time_cell(compared.since)]);
-    for (title, result) in [
-        ("THE CANARY", &compared.candidate),
-        ("THE STABLE VERSION IN ITS PLACE", &compared.present),
-        ("THE CANARY ON THE OTHER DEVICES", &compared.rest),
+    for (title, result, version) in [
+        ("THE CANARY", &compared.candidate, &rule),
+        ("THE STABLE VERSION IN ITS PLACE", &compared.present, &rule["stable"]),
+        ("THE CANARY ON THE OTHER DEVICES", &compared.rest, &rule),
     ] {
         if let Some(result) = result {
-            table.row([title, &format!("{}: {}", read(result), done(result))]);
+            table.row([title, &format!("{}: {}", read(result), outcome(result, version))]);
         }
     }
     out.table(&table)?;
-    print_difference(&compared, ["canary", "stable"], out)
+    print_difference(&compared, ["canary", "stable"], &rule, out)
 }
 
 /// `names`: of the candidate and of the other version.
 fn print_difference(
     compared: &CompareRuleResponse,
     names: [&str; 2],
+    candidate: &Value,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
+    let [noun, begin, end] = if only_acts(candidate) {
+        ["action", "BEGAN", "ENDED"]
+    } else {
+        ["alarm", "RAISED", "CLEARED"]
+    };
     let Some(difference) = &compared.difference else {
-        return out
-            .line("there are too many alarms to compare them one by one: use a later --since");
+        return out.line(&format!(
+            "there are too many {noun}s to compare them one by one: use a later --since"
+        ));
     };
     let sides = [&difference.only_candidate, &difference.only_present];
     if sides.iter().all(|alarms| alarms.is_empty()) {
-        return out.line("no version has an alarm that the other one lacks");
+        return out.line(&format!("no version has an {noun} that the other one lacks"));
     }
-    let mut table = Table::new(&["ONLY", "DEVICE", "RAISED", "CLEARED"]);
+    let mut table = Table::new(&["ONLY", "DEVICE", begin, end]);
     for (name, alarms) in names.into_iter().zip(sides) {
         for alarm in alarms.iter().rev().take(LISTED_MAX) {
             let [raised, cleared] = [alarm.raised, alarm.cleared].map(json::time_cell);
@@ -204,9 +214,8 @@ fn read(result: &TestRuleResponse) -> String {
 }
 
 /// `rule`: the document that was tested.
-fn outcome(result: &TestRuleResponse, rule: &str) -> String {
-    let rule: serde_json::Value = drover_core::json::from_str(rule).unwrap_or_default();
-    if rule["alarm"] == "none" { acted(result) } else { done(result) }
+fn outcome(result: &TestRuleResponse, rule: &Value) -> String {
+    if only_acts(rule) { acted(result) } else { done(result) }
 }
 
 fn acted(result: &TestRuleResponse) -> String {

@@ -2,8 +2,9 @@
 
 use drover_proto::admin::message_reader::Kind;
 use drover_proto::admin::{ExplainRuleRequest, ExplainRuleResponse, MessageTrace, RuleEvaluation};
+use serde_json::Value;
 
-use super::KIND;
+use super::{KIND, only_acts};
 use crate::client::Client;
 use crate::output::{Form, Output, Table, counted};
 use crate::{Failure, definitions, json};
@@ -27,13 +28,16 @@ pub(super) async fn device(
             "the rule does not watch {device}: it is disabled, or outside the rule's devices or scope"
         ));
     }
-    print_changes(&found, &device, out)?;
+    let is_stored = request.document.is_empty();
+    let rule: Value = if is_stored {
+        definitions::document(&definitions::get(client, KIND, &request.name).await?)
+    } else {
+        drover_core::json::from_str(&request.document).unwrap_or_default()
+    };
+    print_changes(&found, &device, &rule, out)?;
     out.line(AS_NOW)?;
-    if request.document.is_empty() {
-        let rule = definitions::get(client, KIND, &request.name).await?;
-        if !definitions::is_enabled(&definitions::document(&rule)) {
-            out.line("the rule is disabled, so it does not fire")?;
-        }
+    if is_stored && !definitions::is_enabled(&rule) {
+        out.line("the rule is disabled, so it does not fire")?;
     }
     Ok(())
 }
@@ -41,6 +45,7 @@ pub(super) async fn device(
 fn print_changes(
     found: &ExplainRuleResponse,
     device: &str,
+    rule: &Value,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     if found.changes.is_empty() {
@@ -49,7 +54,8 @@ fn print_changes(
     if found.omitted > 0 {
         out.line(&format!("{} omitted", counted(found.omitted, "earlier change")))?;
     }
-    let mut table = Table::new(&["TIME", "VALUES", "VERDICT", "ALARM"]);
+    let state = if only_acts(rule) { "RULE" } else { "ALARM" };
+    let mut table = Table::new(&["TIME", "VALUES", "VERDICT", state]);
     for change in &found.changes {
         let alarm = if change.active { "active" } else { "" };
         table.row([json::time_cell(change.time).as_str(), &values(change), &change.verdict, alarm]);
