@@ -105,6 +105,14 @@ const STEPS = {
     await page.answer('^pump is in effect.$');
   },
 
+  async 'open the gateway'(page) {
+    await page.at('/devices/station?span=10m');
+    await page.button('Disable').waitFor();
+    await page.answer('^station: it is connected');
+    assert.equal(await page.button('Call method').count(), 0);
+    assert.equal(await page.link('Describe this kind of device').count(), 0);
+  },
+
   async 'change the setpoint'(page, given) {
     await page.at('/dashboards?span=10m');
     await field(page, 'New dashboard name').fill('Pump');

@@ -209,7 +209,7 @@
       {#if gateway}<a class="btn bare" href={device(gateway, 'children')}>Gateway {short(gateway, 30)}</a>{/if}
       {#if typeName}<OfType deviceType={typeName} device={id} />{/if}
       {#if !module && !session.scope}<OfDevice {id} />{/if}
-      {#if !module && !asset && range.isLive && session.may('service-connect') && !session.scope}<a
+      {#if !module && !asset && !subject.isModbusHost && range.isLive && session.may('service-connect') && !session.scope}<a
           class="btn bare"
           href={describing.href}>{describing.text}</a
         >{/if}
@@ -223,7 +223,7 @@
       {#if !module}<Act needs="registry-write" press={toggle}
           >{subject.identity.status === DeviceStatus.DISABLED ? 'Enable' : 'Disable'}</Act
         >{/if}
-      {#if !subject.isNamedByTopics}
+      {#if !subject.isNamedByTopics && !subject.isModbusHost}
         {#if !subject.newest.model?.isPolled}<Act
             needs="service-operate"
             press={() => (open = open === 'call' ? '' : 'call')}>Call method</Act

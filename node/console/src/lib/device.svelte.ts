@@ -9,6 +9,7 @@ import type { DeviceThen } from '../gen/drover/admin/v1/past_pb';
 import { alarm, byUrgency, type Alarm } from './alarm';
 import { alarms } from './alarms.svelte';
 import { entry, queuedName, type Entry } from './events';
+import { gatewayOf } from './fleet';
 import { hub, NO_SECRETS } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded } from './loaded.svelte';
@@ -117,6 +118,11 @@ export class Subject {
   get isNamedByTopics(): boolean {
     const now = this.#identity.value;
     return now?.authentication?.kind.case === 'shared' && !now.connectionStateUpdated;
+  }
+  /** Only a Modbus host connects without credentials and without a gateway. It has no readings, commands or methods. */
+  get isModbusHost(): boolean {
+    const now = this.#identity.value;
+    return now?.authentication?.kind.case === 'none' && Boolean(now.connectionStateUpdated) && !gatewayOf(this.id);
   }
   get twin(): Twin | undefined {
     return range.at ? this.earlier?.twin : this.#twin.value;
