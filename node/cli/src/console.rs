@@ -29,7 +29,7 @@ pub async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(), Fail
     let client = connection.client()?;
     // Also checks the key: a link with a wrong one would only fail in the browser.
     let hub = client.call(GetHubRequest {}).await?;
-    let url = https_url(&hub.public_url, &connection.host_name()?, hub.https_port);
+    let url = link_base(&hub.public_url, &connection.host_name()?, hub.https_port);
     let url = url.ok_or_else(|| {
         Failure::Failed("this node serves no console: listen.https is off".to_owned())
     })?;
@@ -42,7 +42,7 @@ pub async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(), Fail
 }
 
 /// The start of a printed link: the hub's public URL, or else the host that this command has called. `None`: HTTPS is off.
-pub(crate) fn https_url(public_url: &str, called: &str, port: u32) -> Option<String> {
+pub(crate) fn link_base(public_url: &str, called: &str, port: u32) -> Option<String> {
     if public_url.is_empty() {
         return (port != 0).then(|| format!("https://{called}:{port}"));
     }

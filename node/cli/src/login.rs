@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::client::{Client, HubArguments, host_of};
-use super::console::https_url;
+use super::console::link_base;
 use super::output::Output;
 use super::password::PasswordSource;
 use super::saved_login::SavedLogin;
@@ -56,7 +56,7 @@ pub(super) async fn login(Login { user, password, connection }: Login) -> Result
 /// Generates a token, and waits until a person approves its digest in the console. The browser may be on another machine.
 async fn approved(client: &Client, host: &str) -> Result<String, Failure> {
     let options = client.call(GetSignInOptionsRequest {}).await?;
-    let Some(url) = https_url(&options.public_url, host, options.https_port) else {
+    let Some(url) = link_base(&options.public_url, host, options.https_port) else {
         let advice = "this node serves no console: use another node, or drover login USER";
         return Err(Failure::Failed(advice.to_owned()));
     };

@@ -17,7 +17,7 @@ use drover_proto::admin::{Authentication, GetHubRequest};
 use serde_json::json;
 
 use super::client::{Client, HubArguments};
-use super::console::https_url;
+use super::console::link_base;
 use super::credentials::Identity;
 use super::output::{Form, Output};
 use super::{Failure, devices, modules, policies, times};
@@ -124,7 +124,7 @@ pub(super) async fn of_policy(
     let token = policy_token(hub.host_names.first().unwrap_or(&called), &name, &key, expires_s);
     out.either(&json!({ "token": token, "expires": expires_s }), &token)?;
     if out.form() == Form::People
-        && let Some(url) = https_url(&hub.public_url, &called, hub.https_port)
+        && let Some(url) = link_base(&hub.public_url, &called, hub.https_port)
     {
         let quoted = |file: &Path| file.to_string_lossy().replace('\'', r"'\''");
         let trust = connection.ca_file().map(|file| format!("--cacert '{}' ", quoted(&file)));
