@@ -34,6 +34,7 @@ pub mod history;
 pub mod http;
 pub mod kill;
 pub mod load;
+pub mod modbus;
 pub mod mqtt;
 pub mod net;
 pub mod nodes;

@@ -158,6 +158,6 @@ pub(super) fn timestamp(unix_ms: u64) -> Timestamp {
     Timestamp { seconds: (unix_ms / 1_000) as i64, nanos: (unix_ms % 1_000) as i32 * 1_000_000 }
 }
 
-fn duration(ms: u64) -> prost_types::Duration {
+pub(super) fn duration(ms: u64) -> prost_types::Duration {
     prost_types::Duration { seconds: (ms / 1_000) as i64, nanos: (ms % 1_000) as i32 * 1_000_000 }
 }

@@ -3,7 +3,7 @@
 //! [`plan`] draws a run from a seed. [`device`] is a device that only sends. [`talk`] runs commands and methods ([`recipient`],
 //! [`backend`], [`caller`]), and [`rollouts`] campaigns and jobs. A [`gateway`] sends over AMQP, and [`consumers`] read at the
 //! Event Hubs endpoint. [`brokered`] has the clients of the broker, [`pumped`] a rule across devices, [`summed`] an
-//! asset, and [`notified`] a notification. Only [`crate::run`] turns those on.
+//! asset, [`notified`] a notification, and [`polled`] a Modbus unit. Only [`crate::run`] turns those on.
 //! [`faults`] kills and restarts, [`readback`] reads what the cluster has kept, and [`report`] gives
 //! the verdict. The same seed gives the same timetable and the same devices, but real processes interleave differently each time.
 //!
@@ -21,6 +21,7 @@ mod faults;
 mod gateway;
 mod notified;
 pub mod plan;
+mod polled;
 pub(crate) mod pumped;
 pub(crate) mod readback;
 mod recipient;
@@ -50,6 +51,7 @@ use crate::promises::notifications::Notifications;
 use crate::promises::p1_telemetry::Streams;
 use crate::promises::p3_commands::{self, Terms};
 use crate::promises::p9_actions::Actions;
+use crate::promises::plant::Plant;
 use crate::promises::{Checked, Violation, p1_telemetry, p2_twin, p4_methods};
 use crate::rollouts::Record;
 use brokered::Brokered;
@@ -59,6 +61,7 @@ use failover::Failover;
 use gateway::{GATEWAYS, Gateway};
 use notified::Notified;
 use plan::Plan;
+use polled::Polled;
 use pumped::Pumped;
 use recipient::LOCK_MAX;
 use report::{Findings, Report};
@@ -205,6 +208,7 @@ struct Devices {
     rolling: Rolling,
     brokered: Brokered,
     notified: Option<Notified>,
+    polled: Option<Polled>,
     clock: Clock,
 }
 
@@ -214,13 +218,18 @@ impl Devices {
         nodes.admin().create_devices(&senders, 0..plan.devices).await?;
         let rolling = Rolling::start(plan, nodes).await?;
         let brokered = Brokered::start(plan, nodes).await?;
+        let polled = if plan.has_actions {
+            Some(Box::pin(Polled::start(nodes, clock)).await?)
+        } else {
+            None
+        };
         let notified =
             if plan.has_actions { Some(Box::pin(Notified::start(nodes)).await?) } else { None };
         let (stop, stopped) = watch::channel(false);
         let senders = start_senders(plan, senders, clock.begin(), &stopped)?;
         let gateways = start_gateways(plan, nodes, clock.begin(), &stopped).await?;
         let talk = Talk::start(plan, nodes, clock).await?;
-        Ok(Self { senders, gateways, stop, talk, rolling, brokered, notified, clock })
+        Ok(Self { senders, gateways, stop, talk, rolling, brokered, notified, polled, clock })
     }
 
     /// Call this after the faults. Waits until all clients have their answers, then checks the promises.
@@ -242,6 +251,12 @@ impl Devices {
             Some(notified) => notified.finish().await,
             None => Notifications::default(),
         };
+        let plant = match self.polled {
+            Some(polled) => {
+                driven.note(Box::pin(polled.finish(plan, nodes)).await).unwrap_or_default()
+            }
+            None => Plant::default(),
+        };
         driven.note(nodes.check_alive());
         let mut talked = talked.unwrap_or_default();
         if Duration::from_millis(plan.skew_ms) >= LOCK_MAX {
@@ -259,6 +274,7 @@ impl Devices {
         }
         driven.checked.broker = broker;
         driven.checked.notifications = notifications;
+        driven.checked.plant = plant;
         for devices in &gateways {
             let amqp = &mut driven.checked.amqp;
             let count = if devices.len() == 1 {

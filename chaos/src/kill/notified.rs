@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::device::{CONNECT_TIMEOUT, SILENCE_MAX};
-use super::routed;
+use super::{polled, routed};
 use crate::fleet::Fleet;
 use crate::mqtt::codec::{Packet, put_publish};
 use crate::mqtt::link::Link;
@@ -50,7 +50,8 @@ impl Notified {
         let route = json!({ "source": "alarms", "url": contact.url(NAME), "every": "1s", "contact": webhook });
         let rule =
             json!({ "devices": format!("STARTS_WITH(deviceId, '{PREFIX}')"), "when": "level > 0" });
-        let notification = json!({ "rules": [NAME], "steps": [{ "contacts": [NAME] }] });
+        let notification =
+            json!({ "rules": [NAME, polled::NAME], "steps": [{ "contacts": [NAME] }] });
         for (kind, document) in [("route", route), ("rule", rule), ("notification", notification)] {
             nodes.admin().define(kind, NAME, &document.to_string()).await?;
         }

@@ -28,6 +28,7 @@ pub struct Plan {
     /// Whether clients of the broker publish and subscribe.
     pub has_broker: bool,
     /// Whether a rule lets a tank command a pump in another shard, an asset there adds up two devices, and a contact gets alarms.
+    /// The hub then also polls a Modbus unit.
     pub has_actions: bool,
     /// Messages a second from each device. All together are half of what two busy cores can do; more would only produce
     /// time-outs.

@@ -1,6 +1,7 @@
 //! Checks routes to an external system: everything in the streams of a run must have arrived there by its end.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,10 +31,13 @@ pub(super) struct Routed {
 
 /// Starts a receiver that the nodes can reach.
 pub(super) async fn receiver(nodes: &Nodes, refused_of: u64) -> anyhow::Result<Receiver> {
+    Receiver::start(own_address(nodes), refused_of).await
+}
+
+/// Where the nodes reach this process. From their own network namespaces, that is the address of the clients' namespace.
+pub(super) fn own_address(nodes: &Nodes) -> IpAddr {
     let node = nodes.ports(0).mqtt.ip();
-    // Nodes in their own network namespaces reach the receiver at the address of the clients' namespace.
-    let address = if node.is_loopback() { node } else { Lab::client_address().into() };
-    Receiver::start(address, refused_of).await
+    if node.is_loopback() { node } else { Lab::client_address().into() }
 }
 
 /// Keeps only what the check needs, because the whole events of an hour would take gigabytes.

@@ -5,7 +5,9 @@ use drover_proto::admin::assets_client::AssetsClient;
 use drover_proto::admin::campaigns_client::CampaignsClient;
 use drover_proto::admin::commands_client::CommandsClient;
 use drover_proto::admin::definitions_client::DefinitionsClient;
+use drover_proto::admin::devices_client::DevicesClient;
 use drover_proto::admin::firmware_images_client::FirmwareImagesClient;
+use drover_proto::admin::history_client::HistoryClient;
 use drover_proto::admin::jobs_client::JobsClient;
 use drover_proto::admin::methods_client::MethodsClient;
 use drover_proto::admin::queries_client::QueriesClient;
@@ -31,6 +33,8 @@ pub struct Backend {
     pub jobs: JobsClient<Service>,
     pub methods: MethodsClient<Service>,
     pub definitions: DefinitionsClient<Service>,
+    pub devices: DevicesClient<Service>,
+    pub history: HistoryClient<Service>,
     pub images: FirmwareImagesClient<Service>,
     pub queries: QueriesClient<Service>,
     pub readings: ReadingsClient<Service>,
@@ -54,6 +58,8 @@ impl Backend {
             jobs: JobsClient::new(service.clone()),
             methods: MethodsClient::new(service.clone()),
             definitions: DefinitionsClient::new(service.clone()),
+            devices: DevicesClient::new(service.clone()),
+            history: HistoryClient::new(service.clone()),
             images: FirmwareImagesClient::new(service.clone()),
             queries: QueriesClient::new(service.clone()),
             readings: ReadingsClient::new(service.clone()),

@@ -15,6 +15,7 @@ pub mod p4_methods;
 pub mod p9_actions;
 pub mod p9_routes;
 pub mod p9_rules;
+pub mod plant;
 pub mod restored;
 pub mod rollouts;
 pub mod twin_section;
@@ -32,6 +33,7 @@ use p4_methods::Methods;
 use p9_actions::Actions;
 use p9_routes::Routes;
 use p9_rules::Rules;
+use plant::Plant;
 use rollouts::Rollouts;
 
 /// The results of all checks for one run.
@@ -46,6 +48,7 @@ pub struct Checked {
     pub actions: Actions,
     pub assets: Assets,
     pub notifications: Notifications,
+    pub plant: Plant,
     pub rollouts: Rollouts,
     pub amqp: Amqp,
     pub broker: Broker,
@@ -63,6 +66,7 @@ impl Checked {
             actions,
             assets,
             notifications,
+            plant,
             rollouts,
             amqp,
             broker,
@@ -71,7 +75,8 @@ impl Checked {
         let of_talk = commands.violations.iter().chain(&methods.violations);
         let of_tasks = routes.violations.iter().chain(&rules.violations).chain(&actions.violations);
         let of_tasks = of_tasks.chain(&assets.violations).chain(&notifications.violations);
-        let of_protocols = amqp.violations.iter().chain(&broker.violations);
+        let of_protocols =
+            amqp.violations.iter().chain(&broker.violations).chain(&plant.violations);
         of_state.chain(of_talk).chain(of_tasks).chain(&rollouts.violations).chain(of_protocols)
     }
 

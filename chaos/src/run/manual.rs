@@ -119,6 +119,7 @@ mod tests {
         let (text, picture) = (read("chaos-run.md"), read("chaos-run.svg"));
         assert!(text.contains("**The run has failed.**"), "{text}");
         assert!(text.contains("\n| contacts | 0 alarms"), "{text}");
+        assert!(text.contains("\n| deletions | 0 acknowledged"), "{text}");
         assert!(text.len() < 8_000, "{}", text.len());
         assert!(picture.len() < 60_000, "{}", picture.len());
     }

@@ -180,6 +180,7 @@ fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
         actions,
         assets,
         notifications,
+        plant,
         rollouts,
         amqp,
         broker,
@@ -197,6 +198,9 @@ fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
         ("command of a rule reached its target", actions.arrived, plan.workload.has_actions.into()),
         ("sum of an asset was checked", assets.results, plan.workload.has_actions.into()),
         ("contact was notified", notifications.told, plan.workload.has_actions.into()),
+        ("Modbus poll was stored", plant.polls, plan.workload.has_actions.into()),
+        ("alarm was shelved", plant.shelved, plan.workload.has_actions.into()),
+        ("reading was deleted", plant.deleted, plan.workload.has_actions.into()),
         ("campaign was completed", rollouts.completed, 1),
         ("twin was patched by a job", rollouts.patches, 1),
         ("leader changed", driven.terms, u64::from(deposed.count() > 0)),
@@ -279,8 +283,8 @@ impl Report {
         )?;
         let Checked { routes, rules, actions, assets, notifications, .. } = &self.checked;
         writeln!(f, "{routes}\n{rules}\n{actions}\n{assets}\n{notifications}")?;
-        let Checked { rollouts, amqp, broker, .. } = &self.checked;
-        writeln!(f, "{rollouts}\n{amqp}\n{broker}")?;
+        let Checked { plant, rollouts, amqp, broker, .. } = &self.checked;
+        writeln!(f, "{plant}\n{rollouts}\n{amqp}\n{broker}")?;
         self.write_copies(f)?;
         let faults = self.by_nemesis().into_iter();
         let faults: Vec<String> = faults

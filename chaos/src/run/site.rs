@@ -61,6 +61,8 @@ impl Site {
         let shelf = Shelf::new(folder.path());
         // A full disk reports a small size. By default, retention would then delete history to fit into half of that.
         let setup = NodeSetup::default().sealing_soon().with("DROVER_RETENTION__BYTES", "100GiB");
+        let networks = format!(r#"["127.0.0.0/8", "{}"]"#, Lab::client_address());
+        let setup = setup.with("DROVER_MODBUS__NETWORKS", &networks);
         let setup = if plan.has_schedule { shelf.schedule(setup)? } else { setup };
         let mut setups = vec![setup; plan.hosts()];
         let mut obstacles: Vec<(Need, String)> = Vec::new();
