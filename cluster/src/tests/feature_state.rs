@@ -3,6 +3,7 @@
 
 use drover_core::audit::{Actor, ActorKind, Filter, Protocol};
 use drover_core::definitions::{ABSENT, JobStatus, Kind, Route};
+use drover_core::documents::iso_time;
 use drover_core::firmware::decision::Control;
 use drover_core::firmware::state::State;
 use drover_core::ids::GroupId;
@@ -27,7 +28,7 @@ use crate::wire::message::Content;
 const OUTAGE: Duration = Duration::from_secs(100);
 const CONTACT: &str =
     r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
-const DEFINITIONS: [(Kind, &str, &str); 7] = [
+const DEFINITIONS: [(Kind, &str, &str); 8] = [
     (Kind::Dashboard, "hall", r#"{"widgets":[]}"#),
     (Kind::Dashboard, "hall", r#"{"title":"Hall","widgets":[]}"#),
     (Kind::User, "ada", r#"{"role":"viewer"}"#),
@@ -36,6 +37,8 @@ const DEFINITIONS: [(Kind, &str, &str); 7] = [
     (Kind::Notification, "all", r#"{"steps":[{"contacts":["shift"]}]}"#),
     // It raises an alarm only while it remembers the first message.
     (Kind::Rule, "warm", r#"{"when":"max(t, '1h') > 8 AND t = 1"}"#),
+    // A shelf covers its alarms.
+    (Kind::Rule, "serviced", r#"{"when":"t = 1"}"#),
 ];
 const CAMPAIGN: &str = r#"{"firmware":"pump:2","devices":"*","url":"https://hub.example","phases":["100%"],"soak":"0s"}"#;
 
@@ -140,7 +143,13 @@ impl Site {
             put(cluster, kind, name, json(document)).await;
         }
         let rules = || saved(&*cluster.shared.storage, site.shard).expect("readable").rules;
-        until("the rule runs", async || !rules().is_empty()).await;
+        until("the rules run", async || rules().len() == 2).await;
+        let [start, end] = [0, 86_400_000].map(|ms| iso_time(cluster.now().plus_ms(ms)));
+        let shelf = format!(
+            r#"{{"device":"{}","rule":"serviced","start":"{start}","end":"{end}"}}"#,
+            site.pump
+        );
+        put(cluster, Kind::Shelf, "seal", json(&shelf)).await;
         Box::pin(site.send(cluster, 9)).await;
         Box::pin(site.work(cluster, 1)).await;
 
@@ -170,15 +179,21 @@ impl Site {
         .await;
     }
 
-    /// The rule raises a new alarm, the notification calls its contact, and a job and the configuration change the twin.
+    /// Each rule raises a new alarm, and the notification calls its contact for the one that is not shelved. A job and the
+    /// configuration change the twin.
     async fn work(&self, cluster: &Cluster, round: i64) {
         Box::pin(self.send(cluster, 0)).await;
         let cause = Box::pin(self.send(cluster, 1)).await;
-        until("the alarm and its call", async || {
+        let raised = |rule: &str| {
             let all = alarms(&*cluster.shared.storage, self.shard, &self.pump).expect("readable");
-            all.values().any(|it| it.cause == cause && it.is_open() && !it.calls().is_empty())
+            all.values().find(|it| it.rule == rule && it.cause == cause && it.is_open()).cloned()
+        };
+        until("the alarms and a call", async || {
+            raised("warm").is_some_and(|it| !it.calls().is_empty()) && raised("serviced").is_some()
         })
         .await;
+        let shelved = raised("serviced").expect("it was waited for");
+        assert!(shelved.is_shelved(cluster.now()) && shelved.calls().is_empty(), "{shelved:?}");
 
         let patch =
             |section: &str| json(&format!(r#"{{"devices":"*","{section}":{{"round":{round}}}}}"#));

@@ -9,6 +9,7 @@ use drover_core::ids::{GroupId, LogTime};
 use drover_core::json::render_value;
 use drover_core::operations::Delete;
 use drover_core::readings::Grid;
+use drover_core::readings::corrections::Selection;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::shard_operations::{CommitCursor, Log};
 use futures::future::{BoxFuture, join_all, ready};
@@ -167,7 +168,8 @@ impl Hub {
     /// Always sends the same sample and imports the same reading. Returns how many readings the import has stored.
     async fn send_and_import(&self) -> u64 {
         let measured = self.began.get();
-        let sample = format!(r#"{{"ts":{measured},"t":2.5,"gps":{{"lat":47.5,"lng":8.5}}}}"#);
+        let sample =
+            format!(r#"{{"ts":{measured},"t":2.5,"spike":9,"gps":{{"lat":47.5,"lng":8.5}}}}"#);
         Box::pin(self.send(&self.pump, &sample)).await;
         let mut stored = None;
         until("the import has ended", async || {
@@ -178,6 +180,34 @@ impl Hub {
         })
         .await;
         stored.expect("it was waited for")
+    }
+
+    async fn delete_spike(&self) {
+        let times = self.began..self.began.plus_ms(1);
+        let selection = Selection { name: "spike".to_owned(), times, below: None, above: None };
+        let done = Box::pin(self.cluster().delete_readings(&self.pump, selection)).await;
+        assert_eq!(done.expect("deleted").deleted, 1);
+    }
+
+    /// The number of readings of `spike` in the messages and in the rollups, and the number of corrections.
+    async fn spikes(&self) -> (usize, u64, usize) {
+        let (cluster, pump) = (self.cluster(), &self.pump);
+        let grid = Grid::new(HOUR_MS).expect("it is not zero");
+        let hour = grid.start(self.began);
+        let times = hour..hour.plus_ms(HOUR_MS);
+        let read = async || {
+            let (listed, _) = cluster.readings(pump, "spike", times.clone(), None, 9).await?;
+            let hours = cluster.buckets(pump, "spike", times.clone(), grid).await?.buckets;
+            let charted = hours.iter().map(|it| it.count).sum::<u64>();
+            Ok::<_, Error>((listed.len(), charted, cluster.corrections(pump).await?.0.len()))
+        };
+        let mut found = None;
+        until("the spikes are read", async || {
+            found = Box::pin(read()).await.ok();
+            found.is_some()
+        })
+        .await;
+        found.expect("it was waited for")
     }
 
     async fn history(&self) -> Result<History, Error> {
@@ -246,6 +276,7 @@ impl Hub {
         until("each replica has its files", async || self.nodes.iter().all(has_files)).await;
         assert_eq!(Box::pin(self.send_and_import()).await, 0);
         Box::pin(self.check(History::whole(), SECRET)).await;
+        assert_eq!(Box::pin(self.spikes()).await, (0, 0, 1), "the spike stays deleted");
     }
 
     /// Whether an hour of the pump is incomplete. Checks that an import still finds its reading, whose message may be deleted.
@@ -321,6 +352,7 @@ impl Hub {
 #[tokio::test(start_paused = true)]
 async fn history_and_readers_outlast_a_split_a_failover_an_outage_and_a_restore() {
     let mut hub = Box::pin(Hub::start()).await;
+    Box::pin(hub.delete_spike()).await;
     Box::pin(hub.check_unchanged()).await;
     Box::pin(hub.split()).await;
     Box::pin(hub.check_unchanged()).await;
@@ -359,12 +391,15 @@ async fn a_deletion_and_an_erasure_end_the_history_of_a_device_and_move_no_reade
     let hub = Box::pin(Hub::start()).await;
     let (cluster, pump) = (hub.cluster(), &hub.pump);
     assert!(hub.tables_with_secret().is_superset(&[Table::Log, Table::Group].into()));
+    Box::pin(hub.delete_spike()).await;
     Box::pin(hub.split()).await;
     cluster.ask(pump, Delete::new(Condition::Any)).await.expect("deleted");
     create(cluster, pump).await;
     Box::pin(hub.check(History::default(), SECRET)).await;
     assert_eq!(Box::pin(hub.send_and_import()).await, 1);
     Box::pin(hub.check(History::whole(), SECRET)).await;
+    assert_eq!(Box::pin(hub.spikes()).await, (1, 1, 0), "a new device has no old correction");
+    Box::pin(hub.delete_spike()).await;
 
     Box::pin(cluster.erase(pump)).await.expect("erased");
     Box::pin(hub.check(History::default(), ERASED)).await;
@@ -376,4 +411,5 @@ async fn a_deletion_and_an_erasure_end_the_history_of_a_device_and_move_no_reade
     until("the log before the split is gone", async || hub.tables_with_secret().is_empty()).await;
     assert_eq!(Box::pin(hub.send_and_import()).await, 1);
     Box::pin(hub.check(History::whole(), ERASED)).await;
+    assert_eq!(Box::pin(hub.spikes()).await, (1, 1, 0), "the erasure has removed the correction");
 }

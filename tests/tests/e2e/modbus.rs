@@ -1,9 +1,16 @@
-//! The hub polls and writes at Modbus servers of other projects. The scripts in `tests/clients/modbus` contain the checks.
+//! The hub polls and writes at Modbus servers of other projects. The scripts in `tests/clients/modbus` contain most checks.
 
-use anyhow::Result;
+use std::net::Ipv4Addr;
+
+use anyhow::{Context as _, Result};
+use drover_chaos::modbus::Machine;
+use drover_core::ids::{DeviceId, ShardCount, ShardId};
 use drover_tests::nodes::{Layout, Nodes, program};
-use drover_tests::{needs, programs, service_sdks};
+use drover_tests::{needs, programs, service_sdks, until};
 use serde_json::json;
+
+use crate::restored::{back_up, restored, resume};
+use crate::rules;
 
 /// The servers listen at 127.0.0.2. The second network contains the link-local addresses.
 const NETWORKS: (&str, &str) = ("modbus.networks", r#"["127.0.0.2", "169.0.0.0/8"]"#);
@@ -56,4 +63,54 @@ async fn a_failover_repeats_no_write_and_keeps_a_change_at_the_machine() -> Resu
 #[tokio::test]
 async fn only_an_administrator_chooses_addresses_and_only_listed_ones_are_dialled() -> Result<()> {
     run(3, Layout { shards: 3, groups: 3 }, "access.py").await
+}
+
+/// Waits until the second read from now is stored. Returns all writes so far.
+async fn writes_after_polls(nodes: &Nodes, machine: &Machine, unit: &str) -> Vec<u16> {
+    let next = machine.record().limits.len() as u64;
+    let latest = async || {
+        let readings = rules::run(nodes, 0, &format!("readings {unit}")).await.ok()?;
+        readings.iter().find(|it| it["name"] == "read")?["value"].as_u64()
+    };
+    until("two new polls", latest, |read| *read > Some(next)).await;
+    machine.record().writes
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_split_an_erasure_a_restore_and_a_deletion_end_no_polling_and_repeat_no_write()
+-> Result<()> {
+    let mut original = Nodes::start_in(1, Layout { shards: 2, groups: 1 }, &[NETWORKS]).await?;
+    let machine = Machine::start(Ipv4Addr::new(127, 0, 0, 2).into()).await?;
+    let shards = ShardCount::new(2).context("a legal count")?;
+    let moves = |name: &String| {
+        name.parse::<DeviceId>().is_ok_and(|id| ShardId::of(&id, shards).number() == 1)
+    };
+    let host = (0..99).map(|number| format!("plc-{number}")).find(moves).context("a name")?;
+    let unit = format!("{host}~unit");
+    for (kind, document) in machine.definitions(&host) {
+        original.drover(0, &["definitions", "put", kind, &host, &document.to_string()]).await?;
+    }
+    assert!(writes_after_polls(&original, &machine, &unit).await.is_empty());
+    original.admin(0)?.patch_desired(&unit, &json!({ "limit": 10 })).await?;
+    until("the write", async || machine.record().writes, |writes| *writes == [10]).await;
+    for command in [["cluster", "split", "1"], ["devices", "erase", unit.as_str()]] {
+        original.drover(0, &command).await?;
+        assert_eq!(writes_after_polls(&original, &machine, &unit).await, [10], "{command:?}");
+    }
+    back_up(&original).await?;
+    original.kill(0)?;
+
+    let mut nodes = restored(&original).await?;
+    nodes.stop(0)?;
+    nodes.set(0, NETWORKS.0, NETWORKS.1);
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    nodes.admin(0)?.patch_desired(&unit, &json!({ "limit": 20 })).await?;
+    assert_eq!(writes_after_polls(&nodes, &machine, &unit).await, [10], "until it is resumed");
+    resume(&nodes, 0).await?;
+    until("the write that waited", async || machine.record().writes, |it| *it == [10, 20]).await;
+    nodes.drover(0, &["devices", "delete", &unit]).await?;
+    assert_eq!(writes_after_polls(&nodes, &machine, &unit).await, [10, 20], "it is created again");
+    Ok(())
 }
