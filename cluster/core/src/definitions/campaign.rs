@@ -1,4 +1,4 @@
-//! Campaigns: one firmware for the devices that match a condition, in phases (`docs/guides/firmware.md`).
+//! Campaigns: one firmware for the devices that match a condition, in phases (`docs/reference/firmware.md`).
 //!
 //! ```json
 //! {"firmware": "pump:2.5.0", "devices": "tags.kind = 'pump'", "url": "https://hub.example.com",

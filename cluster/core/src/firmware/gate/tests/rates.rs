@@ -1,4 +1,4 @@
-//! How often the sequential test stops a campaign, if it looks after every single event. `docs/guides/firmware.md` has the rates.
+//! How often the sequential test stops a campaign, if it looks after every single event. `docs/reference/firmware.md` has the rates.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
