@@ -10,7 +10,7 @@ use std::process::Command;
 
 const CONSOLE: &str = "..";
 /// What the result depends on, besides `../src`. The folders that npm fills are not among it.
-const SOURCES: [&str; 10] = [
+const SOURCES: [&str; 11] = [
     "../index.html",
     "../package.json",
     "../package-lock.json",
@@ -18,6 +18,7 @@ const SOURCES: [&str; 10] = [
     "../compress.js",
     "../manual.css",
     "../manual.js",
+    "../manual-search.js",
     "../tsconfig.json",
     "../vite.config.ts",
     "../../../proto/drover/admin",
