@@ -339,7 +339,7 @@ async fn alarmed(nodes: &Nodes) -> anyhow::Result<usize> {
     let (mut client, mut count) = (nodes.admin().backends().remove(0).alarms, 0);
     let mut request = ListAlarmsRequest {
         include_cleared: true,
-        include_held: true,
+        include_suppressed: true,
         page_size: 1_000,
         ..Default::default()
     };
