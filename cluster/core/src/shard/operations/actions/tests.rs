@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::*;
-use crate::alarm::Handling;
+use crate::alarm::{BUDGET_DELAY_MS, Handling, Response};
 use crate::broker::RelayNumber;
 use crate::command::{Ack, Limits, Settlement};
 use crate::device::{Condition, DeviceRef};
@@ -14,10 +14,11 @@ use crate::mailbox::Lock;
 use crate::message::Item;
 use crate::operations::{
     CancelCommand, Create, Decide, Delete, DeviceChange, FetchCommand, FollowRestore, HandleAlarm,
-    KeepAsset, Recorded, RunCommandTimers, SetHistoryCutoff, SettleFetched, Trigger, Undelete,
-    Verdict,
+    KeepAsset, Raise, Recorded, RunCommandTimers, SetHistoryCutoff, SettleFetched, Trigger,
+    Undelete, Verdict,
 };
 use crate::restore::{EARLIEST, Stage};
+use crate::shard::action::ActionPlan;
 use crate::shard::payload::Message;
 use crate::shard::{Records, Stream};
 use crate::shard_operations::{AdvanceRestore, Relay};
