@@ -57,7 +57,7 @@ impl Load {
         Self { metrics, publishers, subscriber: None }
     }
 
-    fn plan(&self, duration: Duration) -> closed::Plan {
+    fn plan(duration: Duration) -> closed::Plan {
         let plan = closed::Plan::new(Kind::Telemetry, CONNECTIONS, WINDOW, duration);
         closed::Plan { warm_up: Duration::ZERO, ..plan }
     }
@@ -75,11 +75,11 @@ impl Load {
             subscriber = Some(Subscribers::start(vec![link], filter, 1).await?);
         }
         let mut connections =
-            closed::Connections::open(&self.publishers, &self.plan(duration)).await?;
+            closed::Connections::open(&self.publishers, &Self::plan(duration)).await?;
         let (mut total, mut figures) = (0, [0.0; 2]);
         for duration in [WARM_UP, duration] {
             let (begun, before) = (Instant::now(), cpu()?);
-            let report = connections.run(&self.plan(duration)).await?;
+            let report = connections.run(&Self::plan(duration)).await?;
             ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
             total += connections.sent();
             if let Some(subscriber) = &mut subscriber {
@@ -132,7 +132,7 @@ async fn owned(sitting: &mut Sitting) -> anyhow::Result<()> {
 
 /// The hub also acknowledges a message that it denies or cannot decode, and that is less work.
 async fn check_decoding(nodes: &Nodes, load: &Load) -> anyhow::Result<()> {
-    let plan = closed::Plan { requests_max: Some(1), ..load.plan(SETTLE * 4) };
+    let plan = closed::Plan { requests_max: Some(1), ..Load::plan(SETTLE * 4) };
     closed::run(&load.publishers, &plan).await?;
     let mut count = 0;
     for shard in 0..SHARDS {

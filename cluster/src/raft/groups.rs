@@ -457,10 +457,9 @@ impl Groups {
     /// Starts one group from what is stored. Corrupt data stops only this group, any other error the node.
     pub(super) async fn start_group(&self, span: Span, incarnation: u16) -> Result<(), Error> {
         let id = span.group();
-        let Inner { config, storage, peers, meta, definitions, .. } = &*self.inner;
+        let Inner { config, storage, peers, meta, definitions, fsync_latency, .. } = &*self.inner;
         let replica = ReplicaId::new(config.node, incarnation);
-        let (used, users) =
-            store_guard::lend(Arc::clone(storage), Arc::clone(&self.inner.fsync_latency));
+        let (used, users) = store_guard::lend(Arc::clone(storage), Arc::clone(fsync_latency));
         self.inner.users.lock().insert(id, users);
         // The applied records may be intact even if the log is not: then the meta state still names the other groups.
         let opened = StateMachine::open(Arc::clone(&used), span).and_then(|(state, view)| {
