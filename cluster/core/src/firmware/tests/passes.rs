@@ -89,15 +89,15 @@ fn a_device_is_offered_the_image_unless_something_speaks_against_it() {
 
 #[test]
 fn a_device_waits_for_an_older_campaign_and_belongs_to_a_newer_one() {
-    let (held, offered) = ("[waiting held]", "pump:2.0 [open]");
+    let (blocked, offered) = ("[waiting blocked]", "pump:2.0 [open]");
     let skipped = "the newer campaign summer has updated it [skipped]";
     let rows = [
-        ("older=waiting spring=waiting", held),
-        ("older=succeeded spring=waiting", held),
+        ("older=waiting spring=waiting", blocked),
+        ("older=succeeded spring=waiting", blocked),
         ("older=skipped spring=waiting", offered),
-        ("late=waiting spring=waiting", held),
+        ("late=waiting spring=waiting", blocked),
         ("late=succeeded spring=waiting", offered),
-        ("ended=working spring=waiting", held),
+        ("ended=working spring=waiting", blocked),
         ("ended=waiting spring=waiting", offered),
         ("spring=waiting summer=waiting", offered),
         ("spring=waiting summer=succeeded runs=2.0", skipped),
