@@ -126,7 +126,10 @@ fn item(message: &Message) -> Item {
 }
 
 fn event(message: &Message) -> Event {
-    let properties = message.application_properties.iter();
+    // As in Azure IoT Hub, AMQP has the time of creation among the application's properties.
+    let created =
+        message.system_properties.iter().filter(|it| it.key == "iothub-creation-time-utc");
+    let properties = message.application_properties.iter().chain(created);
     let properties = properties.map(|property| (&*property.key, property.value.as_deref()));
     let enqueued_ms = message.enqueued.as_ref().map_or(0, unix_ms);
     Event::new(message.offset, &message.device_id, enqueued_ms, properties, &message.body)
