@@ -365,6 +365,11 @@ impl Instance {
         }
     }
 
+    fn is_outside_hours(&self, version: &Version, time: LogTime) -> bool {
+        let schedule = version.rule.schedule.as_ref();
+        schedule.is_some_and(|it| !it.is_open(version.zones, self.zone(), time))
+    }
+
     /// Whether a schedule can change its phase at the next minute.
     fn awaits_minute(&self, rule: &Rule) -> bool {
         self.phase == Phase::Muted || self.is_raised() && rule.follows_hours()
@@ -518,10 +523,7 @@ impl Instance {
             (is_late(moment.measured, now) && !(is_by_silence && was_silent))
                 .then_some(moment.measured)
         };
-        let is_outside = || {
-            let schedule = rule.schedule.as_ref();
-            schedule.is_some_and(|it| !it.is_open(version.zones, self.zone(), moment.time))
-        };
+        let is_outside = || self.is_outside_hours(version, moment.time);
         let (phase, what) = match (self.phase, when) {
             (Phase::Normal | Phase::Muted, Some(true)) if rule.is_per_event => {
                 if message.is_some_and(|sample| rule.when.tests(sample)) && !is_outside() {

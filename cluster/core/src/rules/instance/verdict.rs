@@ -24,12 +24,8 @@ impl Instance {
             return None;
         }
         let memory = &self.states[..rule.when.memory_len()];
-        let is_closed = || {
-            let schedule = rule.schedule.as_ref();
-            schedule.is_some_and(|it| !it.is_open(version.zones, self.zone(), moment.time))
-        };
         let verdict = match rule.when.holds(memory, message, moment).ok().flatten() {
-            Some(true) if is_closed() => Verdict::OutsideHours,
+            Some(true) if self.is_outside_hours(version, moment.time) => Verdict::OutsideHours,
             Some(true) => Verdict::True,
             Some(false) => Verdict::False,
             None if memory.iter().any(|it| matches!(it, State::Held(Some(_)))) => Verdict::Waiting,

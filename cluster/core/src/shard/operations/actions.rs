@@ -27,7 +27,7 @@ use crate::shard::effect::Effect;
 use crate::subject::Subject;
 
 /// Follows the name of a rule in the name of the alarm for its failed actions.
-pub const FAILED_ACTION: &str = ":@action";
+const FAILED_ACTION: &str = ":@action";
 /// The sources that a target tells apart, for each rule. It only counts further ones.
 const HOLDERS_MAX: usize = 64;
 /// What an action counts in an outbox besides its command and its patch.

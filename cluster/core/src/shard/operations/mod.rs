@@ -29,7 +29,6 @@ mod tests;
 mod undelete;
 mod uploads;
 
-pub use actions::FAILED_ACTION;
 pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Trouble, Verdict};
 pub use assets::KeepAsset;
 pub(crate) use assets::spare_asset;
