@@ -121,18 +121,17 @@ impl Cluster {
             };
             let known = found.map_or_else(TypeAdditions::default, |found| TypeAdditions {
                 layout: self.layout(found).map(Into::into),
-                formulas: found.formulas.clone(),
                 tags,
-                ranges: found.ranges.clone(),
                 definition: definition.clone(),
             });
             layouts.put(device, known.clone(), version, Instant::now());
             known
         };
-        let (layout, formulas) = (known.layout.as_deref(), known.formulas.as_deref());
-        let of_texts =
-            known.definition.as_ref().filter(|_| has_texts).and_then(|it| it.device_type());
-        if layout.is_none() && formulas.is_none() && known.ranges.is_none() && of_texts.is_none() {
+        let Some(found) = known.definition.as_ref().and_then(|it| it.device_type()) else {
+            return Ok(());
+        };
+        let (layout, formulas) = (known.layout.as_deref(), found.formulas.as_deref());
+        if layout.is_none() && formulas.is_none() && found.ranges.is_none() && !has_texts {
             return Ok(());
         }
         let formulas = formulas.map(|it| (it, known.tags.as_deref().unwrap_or_default()));
@@ -146,7 +145,7 @@ impl Cluster {
             if add_type(&mut content, layout, formulas, now, &mut room_bytes) > 0 {
                 note(NO_ROOM);
             }
-            if let Some(ranges) = &known.ranges
+            if let Some(ranges) = &found.ranges
                 && let Some((violated, problems)) =
                     ranges.check(&content.samples(now, Source::Telemetry))
             {
@@ -155,7 +154,7 @@ impl Cluster {
                     note(&problem);
                 }
             }
-            if let Some(found) = of_texts {
+            if has_texts {
                 let samples = content.samples(now, Source::Telemetry);
                 let names = error_texts::check(found.numeric_readings(), &samples);
                 content.system.extend(names.map(|it| (error_texts::PROPERTY.to_owned(), Some(it))));

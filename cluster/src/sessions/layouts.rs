@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use drover_core::definitions::Definition;
 use drover_core::ids::DeviceId;
-use drover_core::query::formula::{Formulas, TagValues};
-use drover_core::readings::ranges::Ranges;
+use drover_core::query::formula::TagValues;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -31,10 +30,8 @@ struct State {
 pub(crate) struct TypeAdditions {
     /// Encoded.
     pub(crate) layout: Option<Arc<str>>,
-    pub(crate) formulas: Option<Arc<Formulas>>,
     /// `None`: the formulas read no tags.
     pub(crate) tags: Option<Arc<TagValues>>,
-    pub(crate) ranges: Option<Arc<Ranges>>,
     pub(crate) definition: Option<Arc<Definition>>,
 }
 
