@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 const READ: u8 = 3;
-const WRITE: u8 = 6;
+pub(crate) const WRITE: u8 = 6;
 
 /// It closes its port and its connections when it is dropped.
 #[derive(Debug)]

@@ -4,20 +4,17 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context as _, bail};
 use serde_json::{Map, Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::modbus::{WRITE, serve};
 use crate::ports::loopback;
 
 pub(super) const SETPOINT: &str = "limit";
 /// The values beside the setpoint.
 const MEASURED: usize = 49;
-const READ: u8 = 3;
-const WRITE: u8 = 6;
 
 /// It stops when it is dropped.
 pub(super) struct Host {
@@ -34,37 +31,14 @@ impl Host {
         let mut serving = JoinSet::new();
         serving.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                if let Err(error) = serve(stream, &written).await {
+                let read = || registers(*written.borrow());
+                let write = |value| written.send_modify(|it| *it = value);
+                if let Err(error) = serve(stream, read, write).await {
                     tracing::debug!("a host's connection has ended: {error:#}");
                 }
             }
         });
         Ok(Self { address, setpoint, _serving: serving })
-    }
-}
-
-/// Both functions have requests of 12 bytes: a header of seven, the function, an address, and a count or a value.
-async fn serve(mut stream: TcpStream, setpoint: &watch::Sender<u16>) -> anyhow::Result<()> {
-    stream.set_nodelay(true)?;
-    let mut request = [0_u8; 12];
-    loop {
-        stream.read_exact(&mut request).await?;
-        let word = |at: usize| u16::from_be_bytes([request[at], request[at + 1]]);
-        let response = match (request[7], usize::from(word(8))) {
-            (READ, first) => {
-                let all = registers(*setpoint.borrow());
-                let wanted = 2 * first..2 * (first + usize::from(word(10)));
-                let data = all.get(wanted).context("a read beyond the map")?;
-                let length = u8::try_from(data.len())?;
-                [&request[..4], &[0, length + 3, request[6], READ, length][..], data].concat()
-            }
-            (WRITE, 0) => {
-                setpoint.send_replace(word(10));
-                request.to_vec()
-            }
-            (function, address) => bail!("function {function} at address {address}"),
-        };
-        stream.write_all(&response).await?;
     }
 }
 
