@@ -1,20 +1,15 @@
 //! A back end that sends commands and calls methods through one node, without waiting between calls.
 
 use drover_proto::admin::alarms_client::AlarmsClient;
-use drover_proto::admin::assets_client::AssetsClient;
 use drover_proto::admin::campaigns_client::CampaignsClient;
 use drover_proto::admin::commands_client::CommandsClient;
-use drover_proto::admin::definitions_client::DefinitionsClient;
 use drover_proto::admin::devices_client::DevicesClient;
-use drover_proto::admin::firmware_images_client::FirmwareImagesClient;
 use drover_proto::admin::history_client::HistoryClient;
 use drover_proto::admin::jobs_client::JobsClient;
 use drover_proto::admin::methods_client::MethodsClient;
-use drover_proto::admin::queries_client::QueriesClient;
 use drover_proto::admin::readings_client::ReadingsClient;
 use drover_proto::admin::sql_client::SqlClient;
 use drover_proto::admin::twins_client::TwinsClient;
-use drover_proto::admin::views_client::ViewsClient;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -27,20 +22,15 @@ type Service = InterceptedService<Channel, Credential>;
 #[derive(Clone)]
 pub struct Backend {
     pub alarms: AlarmsClient<Service>,
-    pub assets: AssetsClient<Service>,
     pub campaigns: CampaignsClient<Service>,
     pub commands: CommandsClient<Service>,
     pub jobs: JobsClient<Service>,
     pub methods: MethodsClient<Service>,
-    pub definitions: DefinitionsClient<Service>,
     pub devices: DevicesClient<Service>,
     pub history: HistoryClient<Service>,
-    pub images: FirmwareImagesClient<Service>,
-    pub queries: QueriesClient<Service>,
     pub readings: ReadingsClient<Service>,
     pub sql: SqlClient<Service>,
     pub twins: TwinsClient<Service>,
-    pub views: ViewsClient<Service>,
 }
 
 /// Adds the back end's credential to each call.
@@ -52,20 +42,15 @@ impl Backend {
         let service = InterceptedService::new(node, Credential(credential));
         Self {
             alarms: AlarmsClient::new(service.clone()),
-            assets: AssetsClient::new(service.clone()),
             campaigns: CampaignsClient::new(service.clone()),
             commands: CommandsClient::new(service.clone()),
             jobs: JobsClient::new(service.clone()),
             methods: MethodsClient::new(service.clone()),
-            definitions: DefinitionsClient::new(service.clone()),
             devices: DevicesClient::new(service.clone()),
             history: HistoryClient::new(service.clone()),
-            images: FirmwareImagesClient::new(service.clone()),
-            queries: QueriesClient::new(service.clone()),
             readings: ReadingsClient::new(service.clone()),
             sql: SqlClient::new(service.clone()),
-            twins: TwinsClient::new(service.clone()),
-            views: ViewsClient::new(service),
+            twins: TwinsClient::new(service),
         }
     }
 }
