@@ -138,7 +138,7 @@ dist: release ## build an archive, a Debian package and an OCI image into target
 dist-test: dist ## install and run these packages; needs root
 	deploy/test $(DIST)
 
-bench: clients ## measure the release build for about 45 minutes, and write its tables; resumes: make bench ARGS="--stop-after 20m"
+bench: clients ## measure the release build for about 40 minutes, and write its tables; resumes: make bench ARGS="--stop-after 20m"
 	@.ci/setup bench
 	$(RELEASE_BUILD) --bins
 	$(RELEASE)/chaos bench $(ARGS)

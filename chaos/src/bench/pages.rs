@@ -213,7 +213,9 @@ fn section(run: &Run) -> String {
         let least = round(runs.iter().copied().fold(f64::INFINITY, f64::min));
         let most = round(runs.iter().copied().fold(f64::NEG_INFINITY, f64::max));
         let range = if runs.len() > 1 { format!("{least} to {most}") } else { String::new() };
-        let (system, median) = (system.name(), round(*median));
+        // These rows have more than three nodes, and their figures say how many.
+        let system = if matches!(row, Row::Scaling | Row::Soak) { "Drover" } else { system.name() };
+        let median = round(*median);
         lines.push(format!("| {metric} | {system} | {median} | {range} |"));
     }
     lines.join("\n")
