@@ -432,13 +432,15 @@ fn is_single_message(change: &DeviceChange) -> bool {
 }
 
 /// The nodes that this one cannot reach, and itself unless it has a connection of the device.
+///
+/// A node that has only just returned counts too. While it was cut off, it closed connections and could not commit that.
 fn nodes_without(cluster: &Cluster, device: &DeviceId) -> Result<Vec<NodeId>, Error> {
     let (shared, shard) = (&cluster.shared, cluster.shard_of(device)?);
     let may_have = |node: NodeId| {
         if node == shared.config.node {
             shared.sessions.has(shard, device)
         } else {
-            shared.peers.is_connected(node)
+            shared.peers.is_connected(node) && !shared.groups.was_silent_lately(node)
         }
     };
     Ok(shared.members().into_iter().filter(|node| !may_have(*node)).collect())

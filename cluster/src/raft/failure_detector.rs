@@ -34,6 +34,8 @@ const PATIENCE: Duration = Duration::from_millis(250);
 const SILENT_LEASES: u32 = 2;
 /// Leases in which a majority has elected another leader: one to notice, one to elect, one for a split vote.
 const ELECTION_LEASES: u32 = 3;
+/// How long a node that answers again needs to tell the leaders which connections it has closed meanwhile.
+const RETURN: Duration = Duration::from_secs(3);
 
 /// Publishes what is out of reach, until the node stops.
 pub(crate) async fn watch(groups: Groups, published: watch::Sender<Arc<Unreachable>>) {
@@ -49,14 +51,19 @@ pub(crate) async fn watch(groups: Groups, published: watch::Sender<Arc<Unreachab
         let running = Arc::clone(&groups.watch().borrow());
         let cut_off =
             running.values().filter(|group| is_cut_off(&groups, group, &detector, &awake));
-        let now =
-            Unreachable { groups: cut_off.map(Group::id).collect(), nodes: detector.suspects() };
+        let now = Unreachable {
+            groups: cut_off.map(Group::id).collect(),
+            nodes: detector.suspects(),
+            lately: detector.recent_suspects(),
+        };
         published.send_if_modified(|before| {
-            let is_new = **before != now;
-            if is_new {
+            if (&before.groups, &before.nodes) != (&now.groups, &now.nodes) {
                 let nodes: Vec<_> = now.nodes.iter().map(ToString::to_string).collect();
                 let unreachable = format!("[{}]", nodes.join(","));
                 tracing::info!(groups = now.groups.len(), nodes = %unreachable, "contact with other nodes has changed");
+            }
+            let is_new = **before != now;
+            if is_new {
                 *before = Arc::new(now);
             }
             is_new
@@ -134,11 +141,13 @@ struct FailureDetector {
     nodes: BTreeMap<NodeId, Node>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Node {
     silence: Duration,
     /// `None`: it does not answer.
     since: Option<Instant>,
+    /// When it was last suspected.
+    suspected: Option<Instant>,
 }
 
 impl FailureDetector {
@@ -146,10 +155,13 @@ impl FailureDetector {
     fn look(&mut self, silences: &BTreeMap<NodeId, Duration>, patience: Duration) {
         self.nodes.retain(|node, _| silences.contains_key(node));
         for (node, silence) in silences {
-            let known = self.nodes.entry(*node).or_insert(Node { silence: *silence, since: None });
+            let known = self.nodes.entry(*node).or_default();
             known.silence = *silence;
             let answers = *silence < patience;
             known.since = answers.then(|| known.since.unwrap_or_else(Instant::now));
+            if !answers {
+                known.suspected = Some(Instant::now());
+            }
         }
     }
 
@@ -157,6 +169,12 @@ impl FailureDetector {
     fn suspects(&self) -> BTreeSet<NodeId> {
         let suspects = self.nodes.iter().filter(|(_, node)| node.since.is_none());
         suspects.map(|(id, _)| *id).collect()
+    }
+
+    /// The nodes that do not answer, and those that have only just returned.
+    fn recent_suspects(&self) -> BTreeSet<NodeId> {
+        let is_recent = |node: &Node| node.suspected.is_some_and(|at| at.elapsed() < RETURN);
+        self.nodes.iter().filter(|(_, node)| is_recent(node)).map(|(id, _)| *id).collect()
     }
 
     /// Whether it is useless for this follower, `me`, to wait for a leader. That is so if no majority of the `voters` answers. It
@@ -255,6 +273,17 @@ mod tests {
             follower.is_in_vain(&all),
             "the others hear a leader that this node does not reach"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_answers_again_is_a_recent_suspect_for_a_while() {
+        let mut follower = Follower::default();
+        follower.pass(SILENT, &[3]).await;
+        follower.pass(RETURN / 2, &[2, 3]).await;
+        assert_eq!(follower.detector.suspects(), voters(&[]));
+        assert_eq!(follower.detector.recent_suspects(), voters(&[2]));
+        follower.pass(RETURN / 2, &[2, 3]).await;
+        assert_eq!(follower.detector.recent_suspects(), voters(&[]));
     }
 
     #[tokio::test(start_paused = true)]

@@ -111,6 +111,8 @@ const END_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Unreachable {
     pub(crate) groups: BTreeSet<GroupId>,
     pub(crate) nodes: BTreeSet<NodeId>,
+    /// Those nodes, and the ones that have only just returned.
+    pub(crate) lately: BTreeSet<NodeId>,
 }
 
 /// The groups of this node. Cheap to clone.
@@ -319,6 +321,11 @@ impl Groups {
     /// Whether a node has not answered for so long that waiting for it is useless.
     pub fn is_silent(&self, node: NodeId) -> bool {
         self.inner.unreachable.borrow().nodes.contains(&node)
+    }
+
+    /// Whether a node is silent, or was so a few seconds ago.
+    pub(crate) fn was_silent_lately(&self, node: NodeId) -> bool {
+        self.inner.unreachable.borrow().lately.contains(&node)
     }
 
     /// Completes when [`Self::is_silent`] is true.
