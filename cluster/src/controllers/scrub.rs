@@ -35,7 +35,6 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         sleep(shared.config.limits.retention_interval).await;
         if let Err(error) = round(&shared, &mut splits).await {
             warn!(%error, "a round of scrubbing has failed");
-            shared.storage.files().report_if_corrupt(&error);
         }
     }
 }
@@ -46,8 +45,7 @@ async fn round(shared: &Shared, splits: &mut BTreeMap<GroupId, u64>) -> Result<(
     let groups = Arc::clone(&shared.groups.watch().borrow());
     for group in groups.values().filter(|group| group.id() != GroupId::Meta) {
         // Entries before a split have data of shards whose later erasures this group does not see.
-        if let Ok(Some(split)) =
-            group.last_split(storage).inspect_err(|error| storage.files().report_if_corrupt(error))
+        if let Ok(Some(split)) = group.last_split(storage)
             && splits.get(&group.id()) != Some(&split)
             && scrub_log(shared, group, split).await?
         {
@@ -63,7 +61,6 @@ async fn round(shared: &Shared, splits: &mut BTreeMap<GroupId, u64>) -> Result<(
         let scrubbed = scrub_replica(shared, *shard, &replica.group, last.unwrap_or_default());
         if let Err(error) = scrubbed.await {
             warn!(%shard, %error, "erased data cannot be removed from the disk yet");
-            storage.files().report_if_corrupt(&error);
         }
     }
     // A replica that has moved away misses later erasures, so its deleted records must not stay either.

@@ -131,7 +131,6 @@ impl History {
             FileRequest::Write(job) => {
                 let _turn = self.writing.lock().await;
                 let written = self.in_background(move |storage| seal::write(storage, &job)).await;
-                let written = written.inspect_err(|error| files.report_if_corrupt(error));
                 let replace = written.map_err(|error| error.to_string())?;
                 return Ok(record::encode(&replace.ok_or("its history has another version")?));
             }

@@ -140,7 +140,7 @@ impl Cluster {
         let current = self
             .local_store(shard)
             .filter(|store| state::stream(*store, shard).is_ok_and(|stream| stream.next >= next));
-        match current.and_then(|store| self.if_readable(Former::of(store, shard))) {
+        match current.and_then(|store| Former::of(store, shard).ok()) {
             Some(former) => Ok(former),
             None => self.read(shard, GetFormer).await,
         }

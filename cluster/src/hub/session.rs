@@ -500,9 +500,7 @@ pub(crate) async fn close_dropped(cluster: Cluster, closing: mpsc::Receiver<Clos
 impl Cluster {
     /// The device's epoch in this node's replica, if there is one. A wrong value costs a login a second commit.
     pub(crate) fn known_epoch(&self, shard: ShardId, device: &DeviceId) -> SessionEpoch {
-        let known = self
-            .local_store(shard)
-            .and_then(|it| self.if_readable(state::device(it, shard, device))?);
+        let known = self.local_store(shard).and_then(|it| state::device(it, shard, device).ok()?);
         known.map(|it| it.presence.epoch).unwrap_or_default()
     }
 

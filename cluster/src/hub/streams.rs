@@ -152,11 +152,6 @@ impl Cluster {
         (has_replica && self.scope.is_none()).then_some(&*self.shared.storage)
     }
 
-    /// The result of a read of the local store that the leader can answer instead. Damage is reported.
-    pub(crate) fn if_readable<T>(&self, read: Result<T, crate::storage::Error>) -> Option<T> {
-        read.inspect_err(|error| self.shared.storage.files().report_if_corrupt(error)).ok()
-    }
-
     /// The first offset whose message was appended at `at` or later; the end of the stream if there is none.
     pub async fn offset_at(&self, shard: ShardId, at: LogTime) -> Result<Offset, Error> {
         self.read_unscoped(shard, OffsetAt(at)).await

@@ -114,8 +114,7 @@ async fn a_torn_last_record_is_an_ordinary_crash() {
     assert_eq!(count(&storage, Table::Log), Ok(RECORDS as usize - 1));
 }
 
-#[tokio::test]
-async fn a_flipped_bit_in_a_file_is_an_error_and_never_a_short_answer() {
+fn with_a_damaged_file() -> TempDir {
     let folder = temporary();
     let storage = open(folder.path()).expect("a new store");
     for number in 0..20_000 {
@@ -126,7 +125,34 @@ async fn a_flipped_bit_in_a_file_is_an_error_and_never_a_short_answer() {
     // After a crash, opening the store flushes the log into a file.
     drop(open(folder.path()).expect("the store opens"));
     flip_a_bit_in_the_middle(&file(folder.path(), "sst"));
+    folder
+}
 
+#[tokio::test]
+async fn each_kind_of_read_reports_damage_though_its_caller_ignores_the_error() {
+    let folder = with_a_damaged_file();
+    let reported = ["get", "scan", "export"].map(async |kind| {
+        let copy = killed(folder.path());
+        let storage = open(copy.path()).expect("data is read when it is asked for");
+        assert!(!storage.files().has_damaged_record());
+        match kind {
+            "get" => (0..20_000).for_each(|number| {
+                storage.get(Table::Device, &key(1, &format!("{number:06}"))).ok();
+            }),
+            "scan" => drop(count(&storage, Table::Device)),
+            _ => {
+                let mut export = storage.export(group(1).into(), 4096).expect("it begins");
+                while export.chunks.recv().await.is_some() {}
+            }
+        }
+        storage.files().has_damaged_record()
+    });
+    assert_eq!(futures::future::join_all(reported).await, [true; 3]);
+}
+
+#[tokio::test]
+async fn a_flipped_bit_in_a_file_is_an_error_and_never_a_short_answer() {
+    let folder = with_a_damaged_file();
     let storage = open(folder.path()).expect("data is read when it is asked for");
     for order in [Order::Ascending, Order::Descending] {
         let found = storage.scan(Table::Device, key(1, "")..key(2, ""), order, ALL);

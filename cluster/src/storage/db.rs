@@ -52,7 +52,6 @@ pub struct RocksStorage {
     /// Locked during a whole rewrite, so readers of the status use `encryption`.
     pub(super) keyring: Mutex<Option<Keyring>>,
     pub(super) encryption: Mutex<Option<Encryption>>,
-    files: Files,
     compression: Compression,
     checked: ReadOptions,
     unsynced: WriteOptions,
@@ -63,6 +62,7 @@ pub(super) struct Database {
     db: DB,
     failure: Failure,
     pub(super) cipher: Cipher,
+    files: Files,
 }
 
 impl fmt::Debug for RocksStorage {
@@ -98,14 +98,14 @@ impl RocksStorage {
         let db = open_tables(&settings, &db_path)?;
         // RocksDB does not sync the name of its own folder.
         sync_folder(&settings.folder).map_err(|error| of_file(&settings.folder, &error))?;
-        let database =
-            Arc::new(Database { db, failure: failure.clone(), cipher: Cipher::default() });
-        import::recover(&database, &import::folder(&settings.folder))?;
         let history = settings.folder.join("history");
         let history = Disk::open(history.clone()).map_err(|error| of_file(&history, &error))?;
+        let files = Files::new(history, settings.block_cache_bytes);
+        let database =
+            Arc::new(Database { db, failure: failure.clone(), cipher: Cipher::default(), files });
+        import::recover(&database, &import::folder(&settings.folder))?;
         let commit = Commit::start(flush(Arc::clone(&database)), failure)?;
         let free_space = FreeSpace::new(settings.folder.clone(), settings.reserve_bytes);
-        let files = Files::new(history, settings.block_cache_bytes);
         let store = Self {
             commit,
             exports: Exports::default(),
@@ -115,7 +115,6 @@ impl RocksStorage {
             settings,
             keyring: Mutex::default(),
             encryption: Mutex::default(),
-            files,
             compression: Compression::new(),
             checked: tuning::checked(),
             unsynced: tuning::unsynced(),
@@ -146,9 +145,9 @@ impl Storage for RocksStorage {
         self.database.failure.check()?;
         let family = self.database.family(table);
         let records = self.database.db.raw_iterator_cf_opt(family, bounded(range));
-        scan(records, order, limit, |key, value| {
+        self.database.report_damage(scan(records, order, limit, |key, value| {
             decompress(table, self.database.cipher.decrypt(table, key, value)?)
-        })
+        }))
     }
 
     fn write(&self, mut batch: Batch) -> Result<(), Error> {
@@ -228,7 +227,7 @@ impl Storage for RocksStorage {
     }
 
     fn files(&self) -> &Files {
-        &self.files
+        &self.database.files
     }
 }
 
@@ -245,6 +244,11 @@ impl Database {
         self.failure.note(error)
     }
 
+    /// The node's status shows a damaged record, whatever its reader does with the error.
+    pub(super) fn report_damage<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
+        read.inspect_err(|error| self.files.report_if_corrupt(error))
+    }
+
     pub(super) fn get(
         &self,
         table: Table,
@@ -253,7 +257,7 @@ impl Database {
     ) -> Result<Option<Bytes>, Error> {
         self.failure.check()?;
         let found = self.db.get_cf_opt(self.family(table), key, options);
-        let found = found.map_err(|error| of_rocksdb(&error))?;
+        let found = self.report_damage(found.map_err(|error| of_rocksdb(&error)))?;
         found.map(|value| self.cipher.decrypt(table, key, value)).transpose()
     }
 

@@ -120,5 +120,7 @@ fn read(
     // These records are read once, and need no place in the cache.
     options.fill_cache(false);
     let records = view.raw_iterator_cf_opt(database.family(table), options);
-    scan(records, Order::Ascending, limit, |key, value| database.cipher.decrypt(table, key, value))
+    database.report_damage(scan(records, Order::Ascending, limit, |key, value| {
+        database.cipher.decrypt(table, key, value)
+    }))
 }

@@ -196,7 +196,7 @@ impl BuiltInEndpoint {
         let replica = cluster.shared.router.replica(*shard);
         if replica.is_some_and(|replica| *replica.group.stream_end().borrow() > *offset)
             && let Some(store) = cluster.local_store(*shard)
-            && let Some(records) = cluster.if_readable(self.twins.read(store, *shard, device))
+            && let Ok(records) = self.twins.read(store, *shard, device)
         {
             return Ok(records);
         }

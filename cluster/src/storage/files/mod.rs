@@ -37,7 +37,7 @@ const PIECES_MAX: usize = 64;
 const DAMAGED: &str = ".damaged";
 /// Further files are fetched in the usual order.
 const WANTED_MAX: usize = 256;
-/// How long the node reports a damaged record that has stopped no replica.
+/// How long the node reports a damaged record.
 const REPORTED_FOR: Duration = Duration::from_hours(24);
 
 /// A node's files of history, and the caches of their readers.
@@ -58,7 +58,7 @@ struct State {
     wanted: BTreeSet<FileName>,
     lost: BTreeSet<FileName>,
     damaged: u64,
-    /// When a reader last went on without a damaged record.
+    /// When a damaged record was last read.
     damaged_record: Option<Instant>,
 }
 
@@ -181,7 +181,7 @@ impl Files {
         self.state.lock().damaged
     }
 
-    /// For a reader that goes on after an error of the store. If that is damage, the node's status must still show it.
+    /// Makes the node's status show this error of a read, if it is damage.
     pub(crate) fn report_if_corrupt(&self, error: &Error) {
         if matches!(error, Error::Corrupt { .. }) {
             self.state.lock().damaged_record = Some(Instant::now());
