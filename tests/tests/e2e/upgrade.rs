@@ -87,11 +87,12 @@ async fn publish(id: String, key: String, first: usize, orders: watch::Receiver<
         };
         let body = format!("{} {sent}", log.id);
         sent += 1;
-        if device.send(&body).await.is_ok() {
-            log.acknowledged.push(body);
-        } else {
+        if let Err(error) = device.send(&body).await {
             // The message may have been stored.
+            eprintln!("{body} was interrupted after {attempts} attempts to connect: {error:#}");
             (connection, log.interruptions) = (None, log.interruptions + 1);
+        } else {
+            log.acknowledged.push(body);
         }
         tokio::time::sleep(PACE).await;
     }
