@@ -24,7 +24,9 @@ impl Cluster {
         let running = self.shared.groups.watch().borrow().clone();
         let passes = running.values().map(|group| pass_on(&self.shared, group));
         let passed = async {
-            if join_all(passes).await.contains(&true) {
+            // A drain may have handed the last group over a moment ago.
+            let is_drained = self.shared.leaving_reason().is_some();
+            if join_all(passes).await.contains(&true) || is_drained {
                 sleep(LINGER).await;
             }
         };

@@ -64,6 +64,22 @@ async fn a_leader_that_stops_leaves_no_message_unanswered() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_has_just_been_drained_answers_until_its_successor_serves() {
+    let nodes = one_group().await;
+    let fleet = Fleet::at(&nodes[1..]).await;
+    let (drained, node) = (&nodes[0].cluster, nodes[0].cluster.shared.config.node);
+    let mut leadership = drained.shared.router.replicas()[&ShardId::FIRST].leadership.clone();
+    drained.drain_for_restart(node).await.expect("two are left");
+    let passed = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != node));
+    timeout(PATIENCE, passed).await.expect("it hands over").map(drop).expect("its replica runs");
+    drained.step_down(PATIENCE).await;
+    let serves = |node: &Node| node.cluster.shared.router.target(ShardId::FIRST) == Target::Here;
+    assert!(nodes[1..].iter().any(serves), "until then, others may still ask the drained node");
+    drained.stop(5_000).await;
+    fleet.has_had_no_error().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn sessions_and_readers_continue_at_once_after_a_split() {
     /// Shorter than any time-out after which a node would notice the split.
     const PROMPT: Duration = Duration::from_millis(800);
