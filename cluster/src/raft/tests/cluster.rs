@@ -12,7 +12,7 @@ use drover_core::membership::Membership;
 use drover_core::meta::{Member, Meta, MetaChange, MetaEntry};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
 
 use crate::admission::ConnectionLimiter;
@@ -21,6 +21,7 @@ use crate::peers::network::PeerNetwork;
 use crate::peers::plain::PlainNetwork;
 use crate::peers::tls::{CONNECTIONS, TlsIdentity, TlsNetwork, certificate_name};
 use crate::peers::{IncomingQueue, Peers, PeersConfig};
+use crate::raft::Error;
 use crate::raft::group::Group;
 use crate::raft::groups::{Groups, GroupsConfig, Timing};
 use crate::raft::log_retention::LogRetention;
@@ -112,6 +113,8 @@ impl Drop for Node {
 pub(super) struct Cluster {
     disks: BTreeMap<NodeId, SimulatedDisk>,
     addresses: BTreeMap<NodeId, String>,
+    /// Bound and not listening, so that no other test gets the port of a node that does not run.
+    _ports: Vec<TcpSocket>,
     authority: Option<Authority>,
     pub(super) nodes: BTreeMap<NodeId, Node>,
 }
@@ -129,9 +132,7 @@ impl Cluster {
         first.run(formed).expect("a group is formed once");
         let change = MetaChange::Initialize(Box::new(meta), Vec::new());
         let entry = record::encode(&MetaEntry { at: LogTime::new(1), change, audit: None });
-        let leader = cluster.leader_of(GroupId::Meta);
-        let group = leader.groups.get(GroupId::Meta).expect("it leads the group");
-        leader.run(group.propose(entry)).expect("the first state");
+        cluster.propose(GroupId::Meta, &entry);
         for number in 0..shards {
             cluster.leader_of(shard(number));
         }
@@ -140,13 +141,15 @@ impl Cluster {
 
     fn unformed(authority: Option<Authority>) -> Self {
         let disks = (1..=3).map(|number| (node_id(number), disk(number.into()))).collect();
-        Self { disks, addresses: BTreeMap::new(), authority, nodes: BTreeMap::new() }
+        let ports: Vec<_> = (1..=3).map(|_| reserve_port()).collect();
+        let address = |port: &TcpSocket| port.local_addr().expect("it is bound").to_string();
+        let addresses = (1..=3).map(node_id).zip(ports.iter().map(address)).collect();
+        Self { disks, addresses, _ports: ports, authority, nodes: BTreeMap::new() }
     }
 
     /// Starts a node, with its former disk if it has run before.
     pub(super) fn start_node(&mut self, number: u32) {
         let id = node_id(number);
-        self.reserve_addresses();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -203,6 +206,18 @@ impl Cluster {
         })
     }
 
+    /// Commits an entry. On a loaded machine a leader may lose its lease, and then refuses without proposing.
+    pub(super) fn propose(&self, group: GroupId, entry: &Bytes) {
+        let proposed = until("a leader takes the entry", || {
+            let leader = self.leader_of(group);
+            match leader.run(leader.group(group).propose(entry.clone())) {
+                Err(Error::NotLeader { .. }) => Err(self.describe(group)),
+                proposed => Ok(proposed),
+            }
+        });
+        proposed.expect("a majority runs");
+    }
+
     /// What each node reports about a group, as text.
     pub(super) fn describe(&self, group: GroupId) -> String {
         let describe = |node: &Node| {
@@ -211,19 +226,6 @@ impl Cluster {
             format!("{}: {progress:?} {led:?} {:?}\n", node.id, node.groups.problems())
         };
         self.nodes.values().map(describe).collect()
-    }
-
-    fn reserve_addresses(&mut self) {
-        if !self.addresses.is_empty() {
-            return;
-        }
-        let listeners: Vec<_> = (1..=3)
-            .map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"))
-            .collect();
-        for (number, listener) in (1..).zip(&listeners) {
-            let address = listener.local_addr().expect("it is bound");
-            self.addresses.insert(node_id(number), address.to_string());
-        }
     }
 
     fn meta(&self, shards: u32) -> Meta {
@@ -266,6 +268,13 @@ fn store(id: NodeId) -> StoreId {
 
 fn disk(seed: u64) -> SimulatedDisk {
     SimulatedDisk::new(seed, Behaviour { sync_us_max: 1000, failing_syncs_per_mille: 0 })
+}
+
+fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).expect("every socket has this option");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    socket
 }
 
 /// Binds an address, and retries while a killed node still holds it.

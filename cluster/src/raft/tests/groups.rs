@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use drover_core::ids::{GroupId, NodeId};
 
-use super::cluster::{Authority, Cluster, ENTRIES_KEPT, entry, shard, until};
+use super::cluster::{Authority, Cluster, ENTRIES_KEPT, Node, entry, shard, until};
 use crate::raft::Error;
 
 fn propose(cluster: &Cluster, group: GroupId, count: u64) {
     for _ in 0..count {
-        let leader = cluster.leader_of(group);
-        leader.run(leader.group(group).propose(entry())).expect("a majority runs");
+        cluster.propose(group, &entry());
     }
 }
 
@@ -23,6 +22,16 @@ fn all_have_applied(cluster: &Cluster, group: GroupId, index: u64) {
         let reached = |id| applied(cluster, id, group).is_some_and(|applied| applied >= index);
         let all = cluster.nodes.keys().all(|id| reached(*id));
         all.then_some(()).ok_or_else(|| cluster.describe(group))
+    });
+}
+
+/// A replica may start after the election, and it applies entries before the leader has its answer.
+fn all_have_answered(leader: &Node, id: GroupId) {
+    let group = leader.group(id);
+    until("the leader knows that both followers have its whole log", || {
+        let progress = group.progress();
+        let whole = progress.matched.iter().filter(|(_, index)| *index == progress.last_log_index);
+        (whole.count() == 2).then_some(()).ok_or_else(|| format!("{progress:?}"))
     });
 }
 
@@ -114,6 +123,7 @@ fn a_follower_behind_the_purged_log_gets_a_snapshot() {
 fn leadership_is_handed_over_on_request_and_reads_go_on_there() {
     let cluster = Cluster::start(1, None);
     let before = cluster.leader_of(shard(0));
+    all_have_answered(before, shard(0));
     let to = cluster.nodes.keys().copied().find(|id| *id != before.id).expect("there are three");
     before.run(before.group(shard(0)).transfer_leader(to)).expect("the other is up and has all");
     let after = cluster.leader_of(shard(0));
@@ -126,7 +136,7 @@ fn leadership_is_not_handed_over_to_a_stopped_replica() {
     propose(&cluster, shard(0), 1);
     let leader = cluster.leader_of(shard(0));
     let group = leader.group(shard(0));
-    all_have_applied(&cluster, shard(0), group.progress().applied_index);
+    all_have_answered(leader, shard(0));
     let follower = cluster.nodes.values().find(|node| node.id != leader.id).expect("one of two");
     let stopped = follower.group(shard(0));
     follower.run(async { stopped.condemn("a flipped bit".to_owned()) });
