@@ -94,7 +94,8 @@ async fn a_version_1_certificate_is_refused_with_advice() -> Result<()> {
     // OpenSSL 3.2 and later create version 1 only on request.
     let script = format!(
         "new='openssl req {NEW_KEY} -keyout v1.key -subj /CN=pump'
-         $new -config /dev/null -x509v1 -out v1.pem || $new | openssl x509 -req -key v1.key -out v1.pem
+         $new -config /dev/null -x509v1 -out v1.pem ||
+           ($new -out v1.csr && openssl x509 -req -in v1.csr -key v1.key -out v1.pem)
          openssl s_client -connect {grpc} -alpn h2 -tls1_2 -cert v1.pem -key v1.key || true
          mosquitto_pub -h localhost -p {mqtts} --cafile ca.pem --cert v1.pem --key v1.key -i pump \
            -u 'localhost/pump/?api-version=2021-04-12' -t devices/pump/messages/events/ -m 1"
