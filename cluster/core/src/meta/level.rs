@@ -24,8 +24,10 @@ impl FeatureLevel {
     pub const FIRST: Self = Self(1);
     /// Actions have outcomes, alarms keep what raised them, and schedules skip dates.
     pub const SECOND: Self = Self(2);
+    /// Tags have a history, corrections have reasons, and readings that do not fit are marked.
+    pub const THIRD: Self = Self(3);
     /// The level that this build supports. It grows by one with each build that can write more than the previous one can read.
-    pub const LATEST: Self = Self::SECOND;
+    pub const LATEST: Self = Self::THIRD;
 
     pub const fn new(level: u16) -> Self {
         Self(level)
