@@ -52,6 +52,8 @@ pub struct Config {
     pub commands: CommandSettings,
     /// How long the hub's own trouble must last to raise an alarm, at least a second. `None`: it raises none.
     pub alarm_delay: Option<Duration>,
+    /// A store that does not encrypt its secrets raises an alarm.
+    pub expects_encryption: bool,
     /// The IANA name of the site's time zone.
     pub time_zone: String,
     pub artifacts: artifacts::Settings,
@@ -88,6 +90,7 @@ impl Config {
             background: None,
             commands: CommandSettings::default(),
             alarm_delay: None,
+            expects_encryption: false,
             time_zone: "UTC".to_owned(),
             artifacts: artifacts::Settings::default(),
             seed: None,

@@ -25,7 +25,8 @@ pub(crate) fn check_format(data: &Path) -> Result<(), Error> {
         .map_err(|error| Error::Unsupported(error.to_string()))
 }
 
-/// Refuses a data folder of another format, or one that the key file does not open. Call it before anything writes into the folder.
+/// Refuses a data folder of another format, one that the key file does not open, and a new one without a key.
+/// Call it before anything writes into the folder.
 pub(crate) fn check(config: &Config) -> Result<(), Error> {
     check_format(&config.node.data)?;
     key::read(config).map(drop)
@@ -34,7 +35,7 @@ pub(crate) fn check(config: &Config) -> Result<(), Error> {
 /// The same before a start. It also creates the key file if the node should have one.
 pub(crate) fn prepare(config: &Config) -> Result<(), Error> {
     check(config)?;
-    key::create_if_missing(&config.storage.key_file)
+    key::create_if_missing(config)
 }
 
 /// Whether another process has the store of this data folder open. RocksDB then holds a lock on this file.

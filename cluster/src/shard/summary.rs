@@ -121,6 +121,7 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
         receiving: shared.peers.receiving(),
         artifacts: shared.artifacts.complete(),
         encryption: shared.storage.encryption(),
+        expects_encryption: Some(shared.config.expects_encryption),
         groups: shared
             .groups
             .watch()

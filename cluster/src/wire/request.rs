@@ -163,6 +163,9 @@ pub struct NodeSummary {
     /// It has lagged or delayed logins for a minute in total, and still does.
     #[n(20)]
     pub is_overloaded: bool,
+    /// Its operator has not chosen plaintext. `None`: an earlier build.
+    #[n(69)]
+    pub expects_encryption: Option<bool>,
 }
 
 /// A node's report about its scheduled backups.

@@ -496,6 +496,7 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
         commit_delay: config.storage.commit_delay.as_duration(),
         zones: zones(config),
         time_zone: config.node.time_zone.clone(),
+        expects_encryption: !config.storage.unencrypted,
         alarm_delay: Some(config.monitoring.alarm_delay.as_duration()).filter(|it| !it.is_zero()),
         addresses: Some(addresses(config)),
         commands: command_config(&config.commands),

@@ -31,12 +31,12 @@ fn needed(config: &Config) -> Result<Option<String>, Error> {
     storage::needed_key(&super::folder(config)).map_err(|error| Error::Storage(error.to_string()))
 }
 
-/// Returns `None` if there is no key file and the store needs none.
+/// Returns `None` if there is no key file and the store needs none. A new store needs one, unless the operator says otherwise.
 pub(super) fn read(config: &Config) -> Result<Option<KeyFile>, Error> {
     let path = &config.storage.key_file;
     let Some(id) = needed(config)? else {
         return match KeyFile::read(path) {
-            Err(encryption::Error::Missing(_)) => Ok(None),
+            Err(encryption::Error::Missing(_)) => check_new_store(config).map(|()| None),
             read => read.map(Some).map_err(|error| Error::Key(error.to_string())),
         };
     };
@@ -56,18 +56,41 @@ pub(super) fn read(config: &Config) -> Result<Option<KeyFile>, Error> {
     )))
 }
 
+/// Refuses to begin a store in plaintext. One that exists keeps running, with an alarm.
+fn check_new_store(config: &Config) -> Result<(), Error> {
+    let exists = super::folder(config).join("db").exists();
+    if exists || config.storage.unencrypted || can_create(&config.storage.key_file) {
+        return Ok(());
+    }
+    Err(Error::Key(format!(
+        "a new node needs a key file to encrypt its secrets. Start it with DROVER_KEY_FILE=$HOME/drover.key or storage.key_file, \
+         and it creates that file. For a container, add -v drover-keys:{} instead. To store secrets in plaintext, set \
+         DROVER_STORAGE__UNENCRYPTED=true (docs/operate/encryption.md)",
+        usual_folder().display()
+    )))
+}
+
 /// The keys to open the store with. A new store is encrypted at once.
 pub(super) fn for_opening(config: &Config) -> Result<Vec<MasterKey>, Error> {
     let Some(file) = read(config)? else { return Ok(Vec::new()) };
     Ok(file.keys().map(master).collect())
 }
 
-/// The usual file is created only on a volume. In a container's own file system it would be lost at the next upgrade.
-pub(super) fn create_if_missing(path: &Path) -> Result<(), Error> {
-    let Some(folder) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
-    if path == Path::new(USUAL_FILE) && !is_mount_point(folder) {
-        return Ok(());
-    }
+fn usual_folder() -> &'static Path {
+    Path::new(USUAL_FILE).parent().expect("the path has a folder")
+}
+
+/// The usual folder must be a volume. In a container's own file system a key would be lost at the next upgrade.
+fn can_create(path: &Path) -> bool {
+    let is_lasting =
+        |folder: &Path| !folder.starts_with(usual_folder()) || is_mount_point(usual_folder());
+    path.parent().is_some_and(is_lasting)
+}
+
+pub(super) fn create_if_missing(config: &Config) -> Result<(), Error> {
+    let path = &config.storage.key_file;
+    let is_wanted = !config.storage.unencrypted && !path.exists() && can_create(path);
+    let Some(folder) = path.parent().filter(|_| is_wanted) else { return Ok(()) };
     make_private_folder(folder).map_err(|error| Error::Key(format!("cannot create {error}")))?;
     match KeyFile::create(path) {
         Ok(file) => {

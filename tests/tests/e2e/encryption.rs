@@ -22,9 +22,12 @@ use tokio::process::Command;
 use crate::acme;
 use crate::backup::restore;
 use crate::fixtures::KEY;
+use crate::health::{ALARMS, until_alarm};
 use crate::history::files_in;
 use crate::restored::resume;
 
+/// The settings of a node that stores its secrets in plaintext.
+pub(crate) const NO_KEY: [(&str, &str); 2] = [("key_file", ""), ("storage.unencrypted", "true")];
 const KEY_IS_MISSING: i32 = 14;
 /// A secret counts as found if this many of its bytes are. LZ4 leaves random bytes as they are, except at their ends.
 const PIECE_BYTES: usize = 12;
@@ -158,7 +161,7 @@ async fn refusal(arguments: &[&str], others: &[String]) -> Result<(Option<i32>, 
 /// The search finds every secret of a node without a key. Then that node gets one.
 async fn encrypt_later(folder: &Path) -> Result<(Nodes, Secrets, String)> {
     let [host_name, directory] = acme::WITHOUT_SERVER;
-    let mut nodes = Nodes::start_with(1, &[("key_file", ""), host_name, directory]).await?;
+    let mut nodes = Nodes::start_with(1, &[NO_KEY[0], NO_KEY[1], host_name, directory]).await?;
     let (mut secrets, pump) = plant(&nodes).await?;
     // The first token makes the cluster create its CA.
     nodes.drover(0, &["cluster", "join-token"]).await?;
@@ -177,10 +180,18 @@ async fn encrypt_later(folder: &Path) -> Result<(Nodes, Secrets, String)> {
     fs::write(packed.path().join("block"), zstd::encode_all(pump.repeat(99).as_bytes(), 3)?)?;
     assert_eq!(secrets.found_in(packed.path()), ["device"].into());
 
+    // Like a hub of an earlier build, whose operator has chosen nothing.
+    nodes.set(0, NO_KEY[1].0, "false");
+    nodes.set(0, ALARMS.0, ALARMS.1);
+    nodes.restart(0)?;
+    until_alarm(&nodes, "secrets-unencrypted:1", true).await;
+    nodes.stop(0)?;
+
     let file = nodes.key_file();
     nodes.set(0, "key_file", &file.to_string_lossy());
     nodes.restart(0)?;
     until_encrypted(&nodes).await?;
+    until_alarm(&nodes, "secrets-unencrypted:1", false).await;
     secrets.check_hidden_in(&nodes.data(0))?;
     Ok((nodes, secrets, pump))
 }

@@ -43,7 +43,7 @@ fn machines<const N: usize>() -> [Machine; N] {
     std::array::from_fn(|index| Machine {
         process: None,
         address: Ipv4Addr::new(127, network.0, network.1, index as u8 + 1),
-        settings: Vec::new(),
+        settings: vec![("DROVER_KEY_FILE".to_owned(), "keys/encryption.key".to_owned())],
         folder: tempfile::tempdir().expect("a temporary folder"),
     })
 }
@@ -184,7 +184,7 @@ async fn cluster() -> Result<([Machine; 3], String)> {
 #[tokio::test]
 async fn a_single_node_serves_and_grows_by_a_token() -> Result<()> {
     let [mut first, mut second] = machines();
-    second.set("DROVER_KEY_FILE", "keys/encryption.key");
+    first.set("DROVER_STORAGE__UNENCRYPTED", "true");
     first.start()?;
     second.start()?;
     let ca = first.provision().await?;
@@ -212,6 +212,24 @@ async fn a_single_node_serves_and_grows_by_a_token() -> Result<()> {
     first.until_logged("an unverified caller expects a member here").await;
     first.until_ready().await;
     assert_ne!(first.drover("cluster ca").await?, ca);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_new_node_without_a_key_file_refuses_to_start_and_says_what_mends_it() -> Result<()> {
+    let [mut node] = machines();
+    node.set("DROVER_KEY_FILE", "/etc/drover-keys/absent.key");
+    node.start()?;
+    assert_eq!(node.exit_code().await?, Some(14));
+    let log = node.read("log");
+    let mends = ["DROVER_KEY_FILE=", "-v drover-keys:/etc/drover-keys", "UNENCRYPTED=true"];
+    assert!(mends.iter().all(|it| log.contains(it)), "{log}");
+    assert!(!node.path("data").exists(), "the next start must find a new node too");
+
+    node.set("DROVER_KEY_FILE", "drover.key");
+    node.start()?;
+    node.until_ready().await;
+    assert!(node.drover("cluster status").await?.contains("Secrets: encrypted with key"));
     Ok(())
 }
 

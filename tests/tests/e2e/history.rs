@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::archive::SEALED_SOON;
-use crate::encryption::decompressed;
+use crate::encryption::{NO_KEY, decompressed};
 use crate::https::begin;
 use crate::revocation::run;
 
@@ -169,7 +169,7 @@ async fn an_erased_device_leaves_no_byte_on_the_disk_even_if_the_node_restarts()
     let uploads = tempfile::tempdir()?;
     let url = format!("file://{}", uploads.path().display());
     // Encryption would hide the bytes in the Raft log from this test.
-    let settings = [SEALED_SOON[0], SEALED_SOON[1], ("uploads.url", &url), ("key_file", "")];
+    let settings = [SEALED_SOON[0], SEALED_SOON[1], ("uploads.url", &url), NO_KEY[0], NO_KEY[1]];
     let mut nodes = Nodes::start_with(1, &settings).await?;
     let [sealed, fresh, kept] = [(); 3].map(|()| rand::random::<[u8; 4_000]>());
     let key = nodes.admin(0)?.create_device("camera").await?;

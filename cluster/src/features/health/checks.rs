@@ -62,6 +62,12 @@ const FIRMWARE_DAMAGED: Check = Check {
     severity: Severity::Medium,
     advice: "Check the node's disk. If no node has a good copy, upload the image again.",
 };
+const SECRETS_UNENCRYPTED: Check = Check {
+    name: "secrets-unencrypted",
+    severity: Severity::Medium,
+    advice: "Name a key file in storage.key_file, or mount a volume at /etc/drover-keys of a container, and restart the node. \
+             To keep plaintext, set storage.unencrypted = true.",
+};
 const COMMANDS_PAUSED: Check = Check {
     name: "commands-paused",
     severity: Severity::High,
@@ -96,7 +102,9 @@ fn reported(node: &NodeSummary) -> Vec<(Check, Option<String>)> {
     let of_table = node.history.damaged_table.as_ref().map(|it| format!("reports that {it}"));
     let of_file =
         node.history.has_recent_damage.then(|| "has found a damaged file of history".to_owned());
+    let lacks_key = node.expects_encryption == Some(true) && node.encryption.is_none();
     vec![
+        (SECRETS_UNENCRYPTED, lacks_key.then(|| "stores its secrets in plaintext".to_owned())),
         (
             NODE_OVERLOADED,
             node.is_overloaded.then(|| "is overloaded, so alarms on silence are late".to_owned()),

@@ -395,9 +395,12 @@ settings! {
         /// periods of up to a day.
         segment_span: ConfigDuration = ConfigDuration::seconds(3_600),
         /// File with the [key that encrypts secrets](../operate/encryption.md) in the store, outside of `node.data`. The variable
-        /// `DROVER_KEY_FILE` sets it too. The node creates a missing file, but the default one only if its folder is a mounted
-        /// volume. Without a file, secrets are not encrypted.
+        /// `DROVER_KEY_FILE` sets it too. The node creates a missing file, but in the default folder only if that is a mounted
+        /// volume. A new node does not start without a key.
         key_file: PathBuf = PathBuf::from(crate::encryption::USUAL_FILE),
+        /// Run without a key file, and create none. The store then has all keys and passwords in plaintext. A key file that
+        /// exists is still used.
+        unencrypted: bool = false,
     }
 
     raft: Raft {

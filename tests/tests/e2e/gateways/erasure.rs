@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::{bus, last_body, put, telemetry};
 use crate::archive::SEALED_SOON;
+use crate::encryption::NO_KEY;
 use crate::history::{has, sql};
 use crate::revocation::run;
 
@@ -96,7 +97,8 @@ async fn in_sql(nodes: &Nodes, note: &str) -> Result<Vec<bool>> {
 #[tokio::test]
 async fn an_erased_child_leaves_no_byte_under_any_kind_of_gateway() -> Result<()> {
     // Encryption would hide the bytes from this test.
-    let nodes = Nodes::start_with(1, &[SEALED_SOON[0], SEALED_SOON[1], ("key_file", "")]).await?;
+    let nodes =
+        Nodes::start_with(1, &[SEALED_SOON[0], SEALED_SOON[1], NO_KEY[0], NO_KEY[1]]).await?;
     let admin = nodes.admin(0)?;
     put(&admin, "device-type", "bus", bus()).await?;
     for (id, kind, _) in GATEWAYS {
