@@ -11,6 +11,9 @@ use crate::hub::cluster::Cluster;
 pub use crate::reads::mailboxes::CommandPage;
 use crate::reads::mailboxes::{ListCommands, ReadFeedback};
 
+/// A client that means "now" sends the time of its own clock. An older start is a mistake, such as 02:00 of the wrong day.
+const PAST_MS_MAX: u64 = 60_000;
+
 /// A command that a back end sends.
 #[derive(Debug, Clone)]
 pub struct SendCommand {
@@ -33,7 +36,19 @@ impl Cluster {
         device: &DeviceId,
         send: SendCommand,
     ) -> Result<Queued, Error> {
+        if let Some(start) = send.not_before {
+            self.check_start("scheduled_for", start)?;
+        }
         self.ask(device, Box::new(self.new_command(send))).await
+    }
+
+    /// Refuses the start of a command or a job that lies in the past, because it would run at once.
+    pub(crate) fn check_start(&self, field: &str, start: LogTime) -> Result<(), Error> {
+        if start.plus_ms(PAST_MS_MAX) < self.now() {
+            let problem = "it is in the past: use a later time, or none to start now".to_owned();
+            return Err(Error::Invalid { field: field.to_owned(), problem });
+        }
+        Ok(())
     }
 
     /// The operation that sends a command, with this node's defaults and limits.

@@ -13,7 +13,6 @@ use drover_proto::admin::{
 };
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
-use prost_types::Timestamp;
 
 use super::client::Client;
 use super::credentials::Identity;
@@ -189,21 +188,10 @@ pub(super) fn send_request(send: &Sending, now_ms: u64) -> Result<SendCommandReq
         application_properties: send.properties.iter().map(|text| property(text)).collect(),
         acknowledgement: acknowledgement.into(),
         supersede_key: send.key.clone(),
-        scheduled_for: send.at.as_ref().map(|text| delivery(text, now_ms)).transpose()?,
+        scheduled_for: send.at.as_ref().map(|text| later(text, now_ms)).transpose()?,
         expiry: send.ttl.map(time_to_live).transpose()?,
         ..SendCommandRequest::default()
     })
-}
-
-/// A time in the past would deliver the command at once.
-fn delivery(text: &str, now_ms: u64) -> Result<Timestamp, Failure> {
-    let time = later(text, now_ms)?;
-    if time.seconds.saturating_add(60) < (now_ms / 1_000).cast_signed() {
-        return Err(Failure::Usage(format!(
-            "--at: {text} is in the past: leave it out to send now"
-        )));
-    }
-    Ok(time)
 }
 
 fn property(text: &str) -> Property {

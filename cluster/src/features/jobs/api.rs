@@ -16,8 +16,6 @@ use crate::wire::json;
 
 /// How far ahead a start may be: 30 days, as in Azure IoT Hub. A job is kept until after its start, even if it is cancelled.
 const AHEAD_MS_MAX: u64 = 30 * 24 * 3_600_000;
-/// A client that means "now" sends the time of its own clock. An older start is a mistake, such as 02:00 of the wrong day.
-const PAST_MS_MAX: u64 = 60_000;
 /// Reads of shards for one page of `devices.jobs`. The page may be empty then, although others follow.
 const READS_MAX: usize = 256;
 
@@ -49,13 +47,8 @@ impl Cluster {
                 Some(start) if start > now.plus_ms(AHEAD_MS_MAX) => {
                     return invalid("start", "use a time within the next 30 days");
                 }
-                Some(start) if start.plus_ms(PAST_MS_MAX) < now => {
-                    return invalid(
-                        "start",
-                        "it is in the past: use a later time, or none to start now",
-                    );
-                }
-                start => start.is_some_and(|start| start < now),
+                Some(start) => self.check_start("start", start).map(|()| start < now)?,
+                None => false,
             },
             Some(_) => false,
         };
