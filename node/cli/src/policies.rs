@@ -52,8 +52,8 @@ pub(super) enum Command {
 #[derive(Debug, Args)]
 pub(super) struct Put {
     name: String,
-    /// The permissions that it grants, such as registry-read,service-read.
-    #[arg(long, value_name = "LIST", value_delimiter = ',', required = true)]
+    /// The permissions that it grants, such as registry-read,service-read. Without it, an existing policy keeps its permissions.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
     permissions: Vec<Allowed>,
     /// Limit it to the devices that match a condition, such as "tags.site = 'north'". Without it, an existing policy keeps its scope. "" removes the scope.
     #[arg(long, value_name = "CONDITION")]

@@ -152,6 +152,18 @@ async fn an_endless_time_is_accepted_or_refused_without_a_panic() -> Result<()> 
 }
 
 #[tokio::test]
+async fn a_new_key_leaves_the_permissions_of_its_policy() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let run = async |line: &str| nodes.drover(0, &line.split(' ').collect::<Vec<_>>()).await;
+    let rotate = "policies put erp --primary-key MDEyMzQ1Njc4OWFiY2RlZg==";
+    assert_fails(run(rotate).await, "permissions");
+    run("policies put erp --permissions service-read").await?;
+    let rotated = run(&format!("{rotate} --json")).await?;
+    assert!(rotated.contains("MDEyMzQ1") && rotated.contains("service-read"), "{rotated}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn broken_json_and_a_time_in_the_past_reach_no_device() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     nodes.admin(0)?.create_device("pump").await?;
@@ -159,7 +171,8 @@ async fn broken_json_and_a_time_in_the_past_reach_no_device() -> Result<()> {
     let ago = |seconds: u64| iso_time(LogTime::new(clock::unix_ms() - seconds * 1_000));
     let job = r#"jobs patch night --devices * --desired {"on":true} --start"#;
     assert_fails(run(&format!("{job} {}", ago(90))).await, "start: it is in the past");
-    assert_fails(run(&format!("commands send pump on --at {}", ago(90))).await, "in the past");
+    let late = run(&format!("commands send pump on --at {}", ago(90))).await;
+    assert_fails(late, "scheduled_for: it is in the past");
     assert_fails(run("commands send pump {on:true}").await, "add --text");
     assert_fails(run("rules put a --when t>1 --command {on:true}").await, "as a JSON string");
     assert_eq!(run("commands list pump --json").await?, "");
