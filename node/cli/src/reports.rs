@@ -125,7 +125,7 @@ fn schedule(report: &Value) -> String {
         (None, days) if days.is_empty() => "daily".to_owned(),
         (None, days) => days,
     };
-    format!("{days} at {}", report["at"].as_str().unwrap_or("06:00"))
+    format!("{days} at {} in the user's zone", report["at"].as_str().unwrap_or("06:00"))
 }
 
 fn list(all: &[Definition], out: &mut Output<'_>) -> Result<(), Failure> {

@@ -145,6 +145,7 @@ fn show(report: &Report, out: &mut Output<'_>) -> Result<(), Failure> {
     let (firmware, devices) = (report.text("firmware"), report.text("devices"));
     let parts = [
         vec![format!("{name}: {firmware} for {devices}"), state.summary.clone()],
+        Vec::from_iter(view::window(&report.document["window"])),
         view::bars(state),
         view::left_out(&state.counts),
         view::gate(state),

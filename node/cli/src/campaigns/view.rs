@@ -3,6 +3,7 @@
 use drover_core::documents::iso_time;
 use drover_core::firmware::state::{Actions, Counts, Entry, State};
 use drover_core::ids::LogTime;
+use serde_json::Value;
 
 use crate::output::counted;
 
@@ -47,6 +48,15 @@ fn figures(actions: Actions) -> String {
     [first].into_iter().chain(more).collect::<Vec<_>>().join(", ")
 }
 
+/// The maintenance window of the plan, if it has one.
+pub(super) fn window(window: &Value) -> Option<String> {
+    let (from, to) = (window["from"].as_str()?, window["to"].as_str()?);
+    let days = window["days"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let days = days.flat_map(|day| [day, " "]).collect::<String>();
+    let zone = window["zone"].as_str().unwrap_or("UTC");
+    Some(format!("Window: {days}{from}-{to} {zone}, or in a device's own zone"))
+}
+
 /// The devices that match the condition and are no part of the campaign.
 pub(super) fn left_out(counts: &Counts) -> Vec<String> {
     let example = counts.example.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
@@ -84,6 +94,14 @@ pub(super) fn time(at: LogTime) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_window_shows_its_zone() {
+        let plan = serde_json::json!({"from": "23:00", "to": "01:30", "days": ["sun"], "zone": "Asia/Tokyo"});
+        let shown = window(&plan).expect("it has a window");
+        assert_eq!(shown, "Window: sun 23:00-01:30 Asia/Tokyo, or in a device's own zone");
+        assert_eq!(window(&Value::Null), None);
+    }
 
     #[test]
     fn a_bar_keeps_its_width_and_shows_a_single_failure() {

@@ -46,6 +46,8 @@
     It
     {campaign.hasEnded || campaign.isWithdrawing ? 'offered' : 'offers'} <span class="mono">{plan.firmware}</span> to {#if plan.devices === '*'}all
       devices{:else}devices where <span class="mono">{short(plan.devices)}</span>{/if}.
+    {#if plan.window}Its window is from {plan.window.from} to {plan.window.to} in {plan.window.zone ?? 'UTC'}, or in a
+      device’s own time zone.{/if}
     {#if current}{counted(current, 'device')} had this version already.{/if}
     {#if incompatible}{counted(incompatible, 'device')}
       {verb(incompatible, 'is', 'are')} incompatible{example ? ` (${short(example)})` : ''}.{/if}

@@ -32,6 +32,7 @@ interface Document {
   devices: string;
   phases?: (string | number)[];
   soak?: string;
+  window?: { from: string; to: string; zone?: string };
   maxDevices?: number;
   state: {
     status: string;

@@ -36,4 +36,4 @@ export const put = <T>(kind: string, name: string, members: T, stored: Stored<T>
   hub.definitions.putDefinition({ kind, name, document: JSON.stringify(members), ifMatch: stored?.etag ?? ABSENT });
 
 export const schedule = ({ at = '06:00', days, dayOfMonth }: Report): string =>
-  `${dayOfMonth ? `on day ${dayOfMonth} of each month` : days?.length ? `on ${days.join(', ')}` : 'every day'} at ${at}`;
+  `${dayOfMonth ? `on day ${dayOfMonth} of each month` : days?.length ? `on ${days.join(', ')}` : 'every day'} at ${at} in the user’s time zone`;
