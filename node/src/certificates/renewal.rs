@@ -111,6 +111,29 @@ mod tests {
     const DAY_S: u64 = 86_400;
 
     #[test]
+    fn the_ca_and_the_peer_certificate_of_a_wrong_clock_last_and_the_server_is_renewed()
+    -> anyhow::Result<()> {
+        let (names, node, right_s) = (["hub".to_owned()], NodeId::new(1, 0), 1_800_000_000);
+        for wrong_s in [60, 946_684_800, 4_000_000_000] {
+            let (folder, signer) = (tempfile::tempdir()?, signer::make_for_hub(wrong_s)?);
+            let [server, peer] = ["server", "peer"].map(|name| KeyPair {
+                certificate: folder.path().join(format!("{name}.pem")),
+                key: folder.path().join(format!("{name}.key")),
+            });
+            let renew = |now_s| {
+                let renewal = Renewal { signer: &signer, cross: None, now_s };
+                anyhow::Ok([renewal.server(&server, &names)?, renewal.peer(&peer, node)?])
+            };
+            assert_eq!([renew(wrong_s)?, renew(wrong_s)?], [[true, true], [false, false]]);
+            assert_eq!([renew(right_s)?, renew(right_s)?], [[true, false], [false, false]]);
+            let authority = CertificateDer::from(signer.certificate.to_vec());
+            let validity = validity_s(&authority).expect("a certificate");
+            assert!(validity.start < right_s && right_s + 3_650 * DAY_S < validity.end);
+        }
+        Ok(())
+    }
+
+    #[test]
     fn only_another_ca_changes_the_key_and_a_crash_leaves_a_matching_pair() -> anyhow::Result<()> {
         let (folder, names, now_s) = (tempfile::tempdir()?, ["hub".to_owned()], 1_800_000_000);
         let [certificate, key] = ["a.pem", "a.key"].map(|name| folder.path().join(name));

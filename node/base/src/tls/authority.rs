@@ -20,7 +20,9 @@ use super::{Error, KeyPair};
 /// Certificates are valid from this long ago, because clocks of clients may be slow.
 const BACKDATED: Duration = Duration::days(1);
 /// A CA is valid from here on. It is kept for years, so it must work after a clock that was ahead is corrected.
-pub(super) const EARLY: OffsetDateTime = datetime!(2025-01-01 0:00 UTC);
+const EARLY: OffsetDateTime = datetime!(2025-01-01 0:00 UTC);
+/// The end of a CA that is made before [`EARLY`], by a clock that was never set. Later dates need another encoding.
+const LATE: OffsetDateTime = datetime!(2049-12-31 0:00 UTC);
 pub(super) const AUTHORITY_LIFETIME: Duration = Duration::days(3650);
 /// Apple's clients refuse a server certificate that is valid for more than 825 days, including [`BACKDATED`].
 pub(super) const CERTIFICATE_LIFETIME: Duration = Duration::days(820);
@@ -123,8 +125,18 @@ pub(super) fn root(common_name: &str, now: OffsetDateTime) -> CertificateParams 
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    (params.not_before, params.not_after) = (EARLY.min(now - BACKDATED), now + AUTHORITY_LIFETIME);
+    (params.not_before, params.not_after) = lasting_validity(now);
     params
+}
+
+/// The dates of a certificate that must still be valid when a wrong clock is corrected.
+pub(super) fn lasting_validity(now: OffsetDateTime) -> (OffsetDateTime, OffsetDateTime) {
+    (EARLY.min(backdated(now)), if now < EARLY { LATE } else { now + AUTHORITY_LIFETIME })
+}
+
+/// rustls refuses a certificate with a date before 1970.
+fn backdated(now: OffsetDateTime) -> OffsetDateTime {
+    (now - BACKDATED).max(OffsetDateTime::UNIX_EPOCH)
 }
 
 /// The parameters of a signed certificate. The first name is also the common name.
@@ -137,7 +149,7 @@ pub(super) fn leaf(
     let common_name = names.first().cloned().unwrap_or_default();
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name.push(DnType::CommonName, common_name);
-    (params.not_before, params.not_after) = (now - BACKDATED, now + lifetime);
+    (params.not_before, params.not_after) = (backdated(now), now + lifetime);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = usages.to_vec();
     params.use_authority_key_identifier_extension = true;

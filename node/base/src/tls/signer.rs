@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 
 use super::authority::{
-    AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, EARLY, NODE_USAGES, leaf, node_name, root,
+    AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, NODE_USAGES, lasting_validity, leaf, node_name, root,
 };
 use super::{Error, common_name, read_certificates};
 
@@ -89,8 +89,8 @@ fn self_signed(params: &CertificateParams) -> Result<Signer, Error> {
 /// Signs the certificate of a node for the public key that the node has made.
 pub fn sign(signer: &Signer, node: NodeId, public_key: &[u8], now_s: u64) -> Result<Bytes, Error> {
     let mut params = leaf(vec![node_name(node)], &NODE_USAGES, time_of(now_s), AUTHORITY_LIFETIME)?;
-    // A node whose clock is ahead may renew its own certificate. Its peers must still accept it.
-    params.not_before = params.not_before.min(EARLY);
+    // A node whose clock is wrong may renew its own certificate. Its peers must still accept it.
+    (params.not_before, params.not_after) = lasting_validity(time_of(now_s));
     issue(signer, params, public_key)
 }
 

@@ -140,6 +140,22 @@ async fn a_hub_whose_ca_has_expired_has_a_quorum_and_gets_a_new_ca() -> Result<(
     Ok(())
 }
 
+#[needs("openssl", "libfaketime")]
+#[tokio::test]
+async fn a_hub_that_first_starts_in_1970_is_trusted_once_its_clock_is_set() -> Result<()> {
+    let [mut node] = machines();
+    let clock = WallClock::new(node.path("clock"))?;
+    node.settings.extend(clock.environment(&faketime::library().context("libfaketime")?));
+    clock.set(60 - clock::unix_s().cast_signed())?;
+    node.start()?;
+    node.until_ready().await;
+    let ca = node.read("data/ca.pem");
+    clock.set(0)?;
+    until_ok("a valid chain", async || node.openssl(&ca, 0).await).await;
+    assert_eq!(node.provision().await?.trim(), ca.trim());
+    node.serves(&ca).await.map(drop)
+}
+
 #[needs("libfaketime")]
 #[tokio::test]
 async fn expiring_certificates_raise_alarms_until_they_are_replaced() -> Result<()> {
