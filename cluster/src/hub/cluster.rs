@@ -233,7 +233,13 @@ impl Cluster {
         if members.is_none_or(|group| group.leadership().borrow().leader.is_none()) {
             return Err("the meta group has no leader".to_owned());
         }
-        Ok(())
+        let own = meta.placement.iter().filter(|(_, nodes)| nodes.contains(&node));
+        let mut own = own.map(|(first, _)| meta.span(*first)).chain([GroupId::Meta.into()]);
+        let groups = &self.shared.groups;
+        match own.find(|span| groups.get(span.group()).is_some_and(|it| it.is_overdue())) {
+            Some(span) => Err(format!("the replica of {span} has not caught up with its leader")),
+            None => Ok(()),
+        }
     }
 
     /// Ends sessions, then stops the groups, within `deadline_ms`.

@@ -10,6 +10,7 @@ use futures::stream::{StreamExt, TryStreamExt};
 use openraft::ReadPolicy;
 use tonic::Status;
 
+use super::catch_up::PATIENCE;
 use super::group::{Group, Raft};
 use super::position::Position;
 use super::snapshot::{CHUNK_BYTES, Outgoing};
@@ -32,7 +33,9 @@ impl Replica for Endpoint {
     }
 
     fn answer(&self, message: Body) -> BoxFuture<'static, Body> {
-        if matches!(message, Body::AppendEntries(_)) {
+        if let Body::AppendEntries(append) = &message {
+            let committed = append.leader_commit.as_ref().map_or(0, |id| id.index);
+            self.group.expect_applied(committed, PATIENCE);
             self.group.set_led_at(Some(tokio::time::Instant::now()));
         }
         let (raft, has_readers) = (self.group.raft().clone(), self.group.has_tail_readers());

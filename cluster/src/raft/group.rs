@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, oneshot, watch};
 use tokio::time::Instant;
 
+use super::catch_up::CatchUp;
 use super::load::Meter;
 use super::position::Position;
 use super::state_machine::StateMachine;
@@ -63,6 +64,7 @@ struct Inner {
     written: Mutex<Option<LogId>>,
     /// When the last append or heartbeat of a leader arrived. `None`: its connection has broken since, or there was none.
     led_at: Mutex<Option<Instant>>,
+    catch_up: Mutex<CatchUp>,
     /// Why it stopped.
     problem: OnceLock<String>,
 }
@@ -150,6 +152,7 @@ impl Group {
             under_way: RwLock::default(),
             written: Mutex::default(),
             led_at: Mutex::default(),
+            catch_up: Mutex::default(),
             problem: OnceLock::new(),
         });
         let group = Self { inner };
@@ -332,6 +335,22 @@ impl Group {
         let now = watched.borrow_watched();
         let index = |id: &Option<LogId>| id.as_ref().map_or(0, |id| id.index);
         index(&now.cluster_committed).saturating_sub(index(&now.last_applied))
+    }
+
+    /// Notes that a leader has committed this index, and how soon this replica should have applied it.
+    pub(super) fn expect_applied(&self, index: u64, within: Duration) {
+        let applied = self.applied_index();
+        self.inner.catch_up.lock().expect(index, within, applied);
+    }
+
+    /// Whether it has missed such a deadline, and has not caught up since.
+    pub(crate) fn is_overdue(&self) -> bool {
+        let applied = self.applied_index();
+        self.inner.catch_up.lock().is_overdue(applied)
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.inner.raft.watch_apply_progress().get().map_or(0, |id| id.index)
     }
 
     /// On the leader: how long ago a quorum last confirmed its leadership. `None` elsewhere, before the first confirmation, and

@@ -3,6 +3,7 @@
 
 mod balance;
 mod bootstrap;
+mod catch_up;
 #[cfg(test)]
 mod conformance;
 pub mod copy;

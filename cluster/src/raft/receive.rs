@@ -44,6 +44,8 @@ pub(super) async fn install(
         last_log_id: wire::optional_log_id(header.last_log_id).map_err(invalid)?,
         last_membership: StoredMembership::new(membership_at, membership),
     };
+    // The replica is not ready from now on, even if this attempt fails.
+    replica.expect_applied(meta.last_log_id.map_or(0, |id| id.index), Duration::ZERO);
     let (position, mut parts) = position(group, parts).await?;
     let span = position.span.unwrap_or(group.into());
     check_covered(replica, span)?;

@@ -139,9 +139,14 @@ async fn a_follower_without_room_for_a_snapshot_says_so_and_its_leader_pauses() 
     fs::remove_file(&filler)?;
     assert!(log.lines().any(|line| line.contains(REFUSAL) && line.contains("make room")), "{log}");
 
+    let ready = async || nodes.get(2, "/readyz").await.map_err(|error| error.to_string());
+    let is_behind = |it: &Result<_, String>| it.as_ref().is_err_and(|it| it.contains("caught up"));
+    until("it to be unready though it has room", ready, is_behind).await.ok();
+
     let admin = nodes.admin(0)?;
     let lag = async || lag_of_third(&admin).await;
     until("the follower to catch up", lag, |lag| lag.as_ref().is_ok_and(|lag| *lag < 10)).await?;
+    nodes.until_ready().await;
     let (waited, sent) = (refused.elapsed(), snapshot_bytes(&nodes).await - before);
     eprintln!("{sent} bytes of snapshots, and caught up {waited:?} after the refusal");
     assert!(waited >= PAUSE_MIN, "the leader has not paused");
