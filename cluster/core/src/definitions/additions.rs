@@ -12,6 +12,8 @@ pub const ALL: &[(Addition, FeatureLevel)] = &[
     (Addition::Key(Kind::Notification, "schedule"), FeatureLevel::SECOND),
     (Addition::Key(Kind::Rule, "outside"), FeatureLevel::SECOND),
     (Addition::Key(Kind::Rule, "skipDates"), FeatureLevel::SECOND),
+    (Addition::Key(Kind::DeviceType, "net"), FeatureLevel::THIRD),
+    (Addition::Key(Kind::DeviceType, "wrapsAt"), FeatureLevel::THIRD),
 ];
 
 /// Something that earlier builds cannot parse.

@@ -23,8 +23,9 @@ use crate::access::Permission;
 use crate::document::{self, Object, Value, Violation};
 use crate::meta::MetaRefusal;
 use crate::query::formula::Formulas;
-use crate::query::{Path, Segment};
+use crate::query::{Path, Segment, number_of};
 use crate::readings::clock::Unit;
+use crate::readings::consumption::Counter;
 use crate::readings::layout::{Layout, TimeField};
 use crate::readings::ranges::Ranges;
 use crate::readings::tag_list::{self, TagList};
@@ -84,8 +85,10 @@ pub struct ReadingType {
     pub states: BTreeMap<String, String>,
     /// Its plausible values. Others stay in their message, but are no readings.
     pub range: Range,
-    /// It only grows, until it is reset.
+    /// Its increase is a consumption.
     pub is_counter: bool,
+    is_net: bool,
+    wraps_at: Option<Value>,
     /// For a step reading: how long a value holds if no other follows.
     pub hold_ms: Option<u64>,
     /// Its `step` is false, so that even a boolean or a text does not hold.
@@ -270,6 +273,11 @@ fn state_names(states: &Object) -> Result<BTreeMap<String, String>, Violation> {
 }
 
 impl ReadingType {
+    pub fn counter(&self) -> Counter {
+        let unwrapped = if self.is_net { Counter::Net } else { Counter::Rising };
+        self.wraps_at.as_ref().and_then(number).map_or(unwrapped, Counter::Wrapping)
+    }
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         members.take("formula");
@@ -286,6 +294,13 @@ impl ReadingType {
         let states = members.object("states")?.map(state_names).transpose()?.unwrap_or_default();
         let range = Range::read(&mut members)?;
         let is_counter = members.flag("counter", false)?;
+        let (is_net, wraps_at) = (members.flag("net", false)?, members.take("wrapsAt").cloned());
+        if wraps_at.as_ref().is_some_and(|it| is_net || number_of(it).is_none_or(|it| it <= 0.0)) {
+            return Err(violation("wrapsAt", "use a number above 0, and leave out net"));
+        }
+        if !is_counter && (is_net || wraps_at.is_some()) {
+            return Err(violation("counter", "set it to true, or remove net and wrapsAt"));
+        }
         // The areas within an hour must not depend on the hold.
         let hold_s = match document.get("step") {
             Some(Value::Bool(_) | Value::Null) | None => {
@@ -297,7 +312,18 @@ impl ReadingType {
         let (decimals, hold_ms) =
             (has_decimals.then_some(decimals), hold_s.map(|it| u64::from(it) * 1_000));
         let is_momentary = document.get("step") == Some(&Value::Bool(false));
-        Ok(Self { label, unit, decimals, states, range, is_counter, hold_ms, is_momentary })
+        Ok(Self {
+            label,
+            unit,
+            decimals,
+            states,
+            range,
+            is_counter,
+            is_net,
+            wraps_at,
+            hold_ms,
+            is_momentary,
+        })
     }
 }
 
@@ -332,6 +358,8 @@ mod tests {
             (r#"{"readings":{"t":{"states":{"true":1}}}}"#, "readings.t.states.true"),
             (r#"{"readings":{"t":{"step":"59m"}}}"#, "readings.t.step"),
             (r#"{"readings":{"t":{"units":"K"}}}"#, "readings.t.units"),
+            (r#"{"readings":{"t":{"net":true}}}"#, "readings.t.counter"),
+            (r#"{"readings":{"t":{"counter":true,"wrapsAt":0}}}"#, "readings.t.wrapsAt"),
             (r#"{"tagList":{"name":"id"}}"#, "tagList.value"),
             (r#"{"tagList":{"name":"id","value":"v","good":0}}"#, "tagList.quality"),
             (r#"{"zone":"UTC"}"#, "zone"),

@@ -22,6 +22,36 @@ const NEARBY: usize = 64;
 /// Neighbouring stretches share a read of their single readings, up to this many.
 const INSPECTION_READINGS_MAX: u64 = 4_000;
 
+/// What a device type says about the decreases of a counter.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub enum Counter {
+    /// It only grows, until it is reset.
+    #[default]
+    Rising,
+    /// It also runs backwards, so each step counts as it is.
+    Net,
+    /// It continues at zero when it reaches this limit.
+    Wrapping(f64),
+}
+
+impl Counter {
+    /// Whether only the single readings of a stretch can tell its increase.
+    pub fn needs_readings(self, stretch: &Stretch) -> bool {
+        if self == Self::Net { stretch.is_guessed } else { stretch.is_estimate() }
+    }
+
+    /// The step, if the type explains a decrease. As in serial number arithmetic, a wrap covers less than half of the range.
+    fn explained(self, from: f64, to: f64) -> Option<f64> {
+        match self {
+            Self::Rising => None,
+            Self::Net => Some(to - from),
+            Self::Wrapping(limit) => {
+                Some(limit - from + to).filter(|step| (0.0..limit / 2.0).contains(step))
+            }
+        }
+    }
+}
+
 /// Consecutive numbers of a counter, as a bucket or a rollup summarizes them.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Stretch {
@@ -69,7 +99,7 @@ struct Point {
     value: f64,
 }
 
-/// When it begins and ends, and its increase.
+/// When it begins and ends, and its increase. For a net counter, that has no sign.
 type Step = (Range<LogTime>, f64);
 
 /// The false readings at a decrease.
@@ -200,12 +230,14 @@ impl Sheet<'_> {
     }
 
     /// Adds each step to its bar. Returns the steps.
-    fn add_steps(&mut self, points: &[Point]) -> Vec<Step> {
+    fn add_steps(&mut self, points: &[Point], counter: Counter) -> Vec<Step> {
         let (mut steps, mut totals) = (Vec::with_capacity(points.len()), vec![0.0]);
         for (place, pair) in points.windows(2).enumerate() {
             let (from, to, total) = (pair[0], pair[1], totals[place]);
             let mut step = to.value - from.value;
-            if is_fall(from.value, to.value) {
+            if let Some(explained) = counter.explained(from.value, to.value) {
+                step = explained;
+            } else if is_fall(from.value, to.value) {
                 let day = total - total_at(&points[..=place], &totals, from.at.minus_ms(DAY_MS));
                 let is_from_zero = to.value < from.value / 2.0 && (0.0..=day).contains(&to.value);
                 step = if is_from_zero { to.value } else { 0.0 };
@@ -224,7 +256,7 @@ impl Sheet<'_> {
             }
             *self.bar(from.at).increase.get_or_insert(0.0) += step;
             totals.push(total + step);
-            steps.push((from.at..to.at, step));
+            steps.push((from.at..to.at, if counter == Counter::Net { step.abs() } else { step }));
         }
         steps
     }
@@ -293,8 +325,8 @@ impl Stretch {
         is_fall(self.first, self.least) || is_fall(self.greatest, self.last)
     }
 
-    /// Whether only its single readings can tell its increase.
-    pub fn is_estimate(&self) -> bool {
+    /// Whether it may hide a fall.
+    fn is_estimate(&self) -> bool {
         self.is_guessed || self.count > 2 && is_fall(self.greatest, self.least)
     }
 
@@ -354,21 +386,27 @@ pub fn inspections<'a>(wanted: impl Iterator<Item = &'a Stretch>) -> Vec<Range<L
 /// first and last reading.
 ///
 /// With `slack_ms`, a bar is complete only if a reading follows each of its edges within that time.
-pub fn bars(stretches: &[Stretch], edges: &[LogTime], slack_ms: Option<u64>) -> Vec<Bar> {
+pub fn bars(
+    counter: Counter,
+    stretches: &[Stretch],
+    edges: &[LogTime],
+    slack_ms: Option<u64>,
+) -> Vec<Bar> {
+    let is_net = counter == Counter::Net;
     let count = edges.len() + 1;
     let mut sheet = Sheet { edges, bars: vec![Bar::default(); count], noise: vec![0.0; count] };
     let points: Vec<_> = stretches.iter().flat_map(Stretch::points).collect();
-    let points = sheet.without_outliers(&points);
-    let steps = sheet.add_steps(&points);
+    let points = if is_net { points } else { sheet.without_outliers(&points) };
+    let steps = sheet.add_steps(&points, counter);
     sheet.mark_unusual(&steps);
     if let Some(last) = points.last() {
         sheet.bar(last.at).increase.get_or_insert(0.0);
     }
     for it in stretches {
-        if it.is_estimate() || it.count > 2 && it.is_split(edges) {
+        if counter.needs_readings(it) || it.count > 2 && it.is_split(edges) {
             sheet.mark(it.first_at, it.last_at);
         }
-        if !it.has_fall() {
+        if !is_net && !it.has_fall() {
             sheet.note_noise(it.first_at, (it.first - it.least).max(it.greatest - it.last));
         }
     }
@@ -381,7 +419,7 @@ pub fn bars(stretches: &[Stretch], edges: &[LogTime], slack_ms: Option<u64>) -> 
         }
     }
     for (bar, noise) in bars.iter_mut().zip(noise) {
-        bar.is_incomplete |= bar.increase.is_none_or(|increase| noise * 10.0 > increase);
+        bar.is_incomplete |= bar.increase.is_none_or(|increase| !is_net && noise * 10.0 > increase);
     }
     bars.into_iter().take(edges.len()).skip(1).collect()
 }

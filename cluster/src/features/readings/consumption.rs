@@ -5,15 +5,18 @@
 
 use std::ops::Range;
 
+use drover_core::definitions::{DeviceType, ReadingType};
 use drover_core::ids::{DeviceId, LogTime};
-use drover_core::readings::consumption::{Bar, CONTEXT_MS, Stretch, bars, inspections, refined};
+use drover_core::readings::consumption::{
+    Bar, CONTEXT_MS, Counter, Stretch, bars, inspections, refined,
+};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
-use drover_core::readings::{Reading, number};
+use drover_core::readings::{Reading, number, written};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::error::Error;
-use crate::features::readings::api::grid_of;
+use crate::features::readings::api::{check_name, grid_of};
 use crate::hub::cluster::Cluster;
 use crate::wire::zones;
 
@@ -163,10 +166,16 @@ impl Cluster {
         slack_ms: Option<u64>,
     ) -> Result<Vec<Bar>, Error> {
         let (start, end) = (edges[0], edges[edges.len() - 1]);
+        let listed = written(&check_name(name)?.segments);
+        let declared = |kind: &DeviceType| kind.readings.get(&listed).map(ReadingType::counter);
+        let is_special = |kind: &DeviceType| declared(kind).is_some_and(|it| it != Counter::Rising);
+        let kind = self.type_if(device, is_special).await?;
+        let counter = kind.and_then(|it| declared(it.device_type()?)).unwrap_or_default();
         let mut all = self.days_around(device, name, start..end).await?;
         for every_ms in [HOUR_MS, QUARTER_MS] {
-            let is_wanted =
-                |it: &Stretch| it.is_split(edges) || every_ms == HOUR_MS && it.is_estimate();
+            let is_wanted = |it: &Stretch| {
+                it.is_split(edges) || every_ms == HOUR_MS && counter.needs_readings(it)
+            };
             let (wanted, mut fine) = (periods(&all, is_wanted, every_ms), Vec::new());
             for times in wanted {
                 fine.extend(self.stretches(device, name, times, every_ms).await?);
@@ -177,14 +186,17 @@ impl Cluster {
         let is_near = |it: &&Stretch| {
             it.last_at >= start.minus_ms(DAY_MS) && it.first_at < end.plus_ms(DAY_MS)
         };
-        let wanted = all.iter().filter(is_near).filter(|it| it.is_estimate() || it.is_split(edges));
+        let wanted = all
+            .iter()
+            .filter(is_near)
+            .filter(|it| counter.needs_readings(it) || it.is_split(edges));
         let periods = inspections(wanted);
         for times in periods.into_iter().take(INSPECTED_MAX) {
             let found = self.singles(device, name, times).await?;
             let single = |it: &Reading| Some(Stretch::single(it.at, number(&it.value)?));
             all = refined(&all, &found.iter().filter_map(single).collect::<Vec<_>>());
         }
-        Ok(bars(&all, edges, slack_ms))
+        Ok(bars(counter, &all, edges, slack_ms))
     }
 
     /// The days of a period, and enough days around it to judge its first and last steps as a longer period would.

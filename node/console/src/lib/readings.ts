@@ -14,8 +14,11 @@ export interface Meaning {
   isExact?: boolean;
   /** The names of its values, such as `Open` for `true`. */
   states?: Record<string, string>;
-  /** It only grows, until it is reset. */
+  /** Its increase is a consumption. */
   counter: boolean;
+  /** A counter may also run backwards, or continue at zero when it reaches a limit. */
+  net?: boolean;
+  wrapsAt?: number;
   /** The range of plausible values. */
   minimum?: number;
   maximum?: number;

@@ -142,8 +142,21 @@
         <label class="field narrow">Minimum <input type="number" step="any" bind:value={row.keys.minimum} /></label>
         <label class="field narrow">Maximum <input type="number" step="any" bind:value={row.keys.maximum} /></label>
         <label class="row"
-          ><input type="checkbox" bind:checked={() => row.keys.counter ?? false, (on) => (row.keys.counter = on)} /> Counter</label
+          ><input
+            type="checkbox"
+            bind:checked={
+              () => row.keys.counter ?? false,
+              (counter) => Object.assign(row.keys, { counter, net: undefined, wrapsAt: undefined })
+            }
+          /> Counter</label
         >
+        {#if row.keys.counter}
+          <label class="row"
+            ><input type="checkbox" bind:checked={() => row.keys.net ?? false, (on) => (row.keys.net = on)} /> Net: it may
+            fall</label
+          >
+          <label class="field narrow">Wraps at <input type="number" step="any" bind:value={row.keys.wrapsAt} /></label>
+        {/if}
         <StateNames bind:states={row.keys.states} />
         {#if isAsset || row.keys.formula !== undefined}
           <div class="field whole">

@@ -17,11 +17,20 @@ fn summarized(samples: &[(u64, f64)], every_ms: u64) -> Vec<Stretch> {
 }
 
 /// The increases are rounded to six decimals.
-fn shown_with(stretches: &[Stretch], edges: &[u64], slack_ms: Option<u64>) -> Vec<Shown> {
+fn shown_as(
+    counter: Counter,
+    stretches: &[Stretch],
+    edges: &[u64],
+    slack_ms: Option<u64>,
+) -> Vec<Shown> {
     let edges: Vec<_> = edges.iter().copied().map(LogTime::new).collect();
     let rounded = |bar: &Bar| bar.increase.map(|it| (it * 1e6).round() / 1e6);
-    let bars = bars(stretches, &edges, slack_ms).into_iter();
+    let bars = bars(counter, stretches, &edges, slack_ms).into_iter();
     bars.map(|bar| (rounded(&bar), bar.resets, bar.is_incomplete)).collect()
+}
+
+fn shown_with(stretches: &[Stretch], edges: &[u64], slack_ms: Option<u64>) -> Vec<Shown> {
+    shown_as(Counter::Rising, stretches, edges, slack_ms)
 }
 
 fn shown(stretches: &[Stretch], edges: &[u64]) -> Vec<Shown> {
@@ -110,6 +119,24 @@ fn after_a_lasting_fall_the_counter_has_started_from_zero_if_that_is_plausible()
     // Half of the step from 80 to 100 is within 24 hours.
     for (after, increase) in [(10.0, 30.0), (11.0, 20.0)] {
         assert_eq!(bars_of(&[80.0, 100.0, after], 2 * DAY_MS, 3)[0].0, Some(increase));
+    }
+}
+
+#[test]
+fn a_net_counter_may_fall_and_a_wrap_is_no_reset() {
+    let wrapping = Counter::Wrapping(65.536);
+    for (counter, values, every_ms, expected) in [
+        (Counter::Net, &[100.0, 85.0][..], 1, (Some(-15.0), 0, false)),
+        (Counter::Net, &[100.0, 5.0, 120.0, -20.0], 10, (Some(-120.0), 0, false)),
+        (wrapping, &[60.0, 62.0, 64.0, 0.464, 2.464], 1, (Some(8.0), 0, false)),
+        (wrapping, &[60.0, 62.0, 64.0, 0.464, 2.464], 10, (Some(8.0), 0, true)),
+        // Far from its limit, it was reset. A false zero is still a dip.
+        (wrapping, &[10.0, 20.0, 1.0, 2.0], 1, (Some(12.0), 1, false)),
+        (wrapping, &[60.0, 0.0, 61.0], 1, (Some(1.0), 0, true)),
+    ] {
+        let samples: Vec<_> = (0..).zip(values.iter().copied()).collect();
+        let found = shown_as(counter, &summarized(&samples, every_ms), &[0, 10], None);
+        assert_eq!(found, [expected], "{values:?}");
     }
 }
 

@@ -92,18 +92,24 @@
         start: ms(edge) ?? 0,
         parts,
         total: known(parts),
+        above: sum(parts.map((part = 0) => Math.max(part, 0))),
+        below: sum(parts.map((part = 0) => Math.max(-part, 0))),
         incomplete: sum(groups.map(({ bars }) => bars[i]?.incompleteDevices)),
         resets: sum(groups.map(({ bars }) => bars[i]?.resets)),
       };
     }),
   );
-  /** A round number at or above the highest bar. */
-  const top = $derived.by(() => {
-    const highest = Math.max(0, ...columns.map(({ total }) => total ?? 0)) || 1,
-      power = 10 ** Math.floor(Math.log10(highest));
-    return power * ([1, 2, 3, 4, 6, 8].find((digit) => digit * power >= highest) ?? 10);
-  });
-  const places = $derived(decimals ?? (top > 100 ? 0 : top > 10 ? 1 : 2));
+  /** A round number at or above the longest bar. */
+  function reach(lengths: number[]): number {
+    const longest = Math.max(0, ...lengths),
+      power = 10 ** Math.floor(Math.log10(longest));
+    return power * ([1, 2, 3, 4, 6, 8].find((digit) => digit * power >= longest) ?? 10);
+  }
+  /** How far the plot reaches below and above zero. A net meter can have negative bars. */
+  const depth = $derived(reach(columns.map(({ below }) => below))),
+    top = $derived(reach(columns.map(({ above }) => above)) || Number(!depth));
+  const percent = (length: number) => `${(length / (top + depth)) * 100}%`;
+  const places = $derived(decimals ?? (top + depth > 100 ? 0 : top + depth > 10 ? 1 : 2));
   const total = $derived(sum(groups.map((group) => group.total))),
     resets = $derived(sum(columns.map((column) => column.resets))),
     silent = $derived(summary.value?.silentDevices ?? 0);
@@ -154,15 +160,21 @@
           (pointed = Math.floor(((clientX - currentTarget.getBoundingClientRect().left) / width) * columns.length))}
         onpointerleave={() => (pointed = undefined)}
       >
-        {#each [0, 0.5, 1] as share (share)}
-          <div class="rule" style:bottom="{share * 100}%"><span>{shown(top * share)}</span></div>
+        {#each new Set([0, depth ? -depth : top / 2, top]) as value (value)}
+          <div class="rule" style:bottom={percent(depth + value)}><span>{shown(value)}</span></div>
         {/each}
         {#each columns as each, i (each.start)}
           <div class="column" class:pointed={i === pointed}>
-            <div class="stack" class:incomplete={each.incomplete} style:height="{((each.total ?? 0) / top) * 100}%">
+            <div
+              class="stack"
+              class:incomplete={each.incomplete}
+              style:bottom={percent(depth - each.below)}
+              style:height={percent(each.above + each.below)}
+            >
               {#each each.parts as part, layer (layer)}
                 {#if part}<div
-                    style:height="{(part / (each.total || 1)) * 100}%"
+                    style:order={Math.sign(part)}
+                    style:height="{(Math.abs(part) / (each.above + each.below)) * 100}%"
                     style:background="var(--{FILLS[layer]})"
                   ></div>{/if}
               {/each}
@@ -277,9 +289,6 @@
     position: relative;
     flex: 1;
     min-width: 0;
-    display: flex;
-    align-items: end;
-    justify-content: center;
   }
   .column.pointed {
     background: var(--wash);
@@ -291,7 +300,8 @@
     white-space: nowrap;
   }
   .stack {
-    position: relative;
+    position: absolute;
+    left: 12%;
     width: 76%;
     display: flex;
     flex-direction: column-reverse;
