@@ -113,6 +113,9 @@ async fn stations_come_from_a_file_and_their_formulas_read_tags() -> Result<()> 
     let north = nodes.drover(0, &["assets", "get", "north", "--json"]).await?;
     let north: Value = serde_json::from_str(&north)?;
     assert_eq!(north["asset"]["inputs"]["parts"].as_array().map(Vec::len), Some(49), "{north}");
+    let moved = file("moved.csv", &["id,parent\nsouth,\nst-2,south".to_owned()])?;
+    nodes.drover(0, &["import", "assets", &moved]).await?;
+    assert_eq!(run(&nodes, 0, "assets get st-2").await?[0]["parents"], json!(["south"]));
 
     nodes.drover(0, &["twins", "patch", "pump-50", "--tags", r#"{"offset":-0.5}"#]).await?;
     let mut device = Client::connect(nodes.mqtt(0), &login).await?;

@@ -1,6 +1,7 @@
 //! `drover import assets`: many assets from a CSV file, as the console's *Add many* takes it.
 //!
-//! Each line is an ordinary put, and a patch of tags. Each parent then gets its new children in one put.
+//! Each line is an ordinary put, and a patch of tags. Each parent then gets its new children in one put, and their former
+//! parents lose them.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -165,6 +166,17 @@ fn adopt(
     Ok(())
 }
 
+/// Removes children from all inputs. An input that becomes empty stays, because a formula may read it.
+fn release(parent: &mut Value, children: &[&str]) {
+    let inputs = parent.get_mut("inputs").and_then(Value::as_object_mut);
+    for input in inputs.into_iter().flat_map(|all| all.values_mut()) {
+        if ids(input).any(|id| children.contains(&id)) {
+            let rest: Value = ids(input).filter(|id| !children.contains(id)).collect();
+            *input = rest;
+        }
+    }
+}
+
 /// The problem, if the failure concerns only some lines. Any other failure ends the command.
 fn refusal(result: Result<(), Failure>) -> Result<Option<String>, Failure> {
     let is_refusal = |code: Code| {
@@ -193,13 +205,36 @@ impl Import<'_> {
                 children.entry(parent.as_str()).or_default().push((*number, line.id.as_str()));
             }
         }
+        let mut parents = BTreeMap::<&str, &str>::new();
         for (parent, all) in children {
             let names: Vec<&str> = all.iter().map(|(_, id)| *id).collect();
-            let Some(problem) = refusal(self.attach(parent, &names).await)? else { continue };
+            let Some(problem) = refusal(self.attach(parent, &names).await)? else {
+                parents.extend(names.iter().map(|id| (*id, parent)));
+                continue;
+            };
             for (number, id) in all {
                 self.counts.imported.update(|count| count - 1);
                 self.refuse(number, id, &format!("it is stored, but not in {parent}: {problem}"));
             }
+        }
+        self.detach(lines, &parents).await
+    }
+
+    /// Removes each child from the assets other than its parent, unless their own line names it.
+    async fn detach(
+        &mut self,
+        lines: &[(usize, Line)],
+        parents: &BTreeMap<&str, &str>,
+    ) -> Result<(), Failure> {
+        for name in self.stored.keys().cloned().collect::<Vec<_>>() {
+            let own = lines.iter().filter(|(_, line)| line.id == name);
+            let named: BTreeSet<&str> =
+                own.flat_map(|(_, line)| line.inputs.values().flat_map(ids)).collect();
+            let moved = parents.iter().filter(|(id, to)| **to != name && !named.contains(**id));
+            let moved: Vec<&str> = moved.map(|(id, _)| *id).collect();
+            let mut document = definitions::document(&self.stored[&name]);
+            release(&mut document, &moved);
+            self.store(&name, &document).await?;
         }
         Ok(())
     }

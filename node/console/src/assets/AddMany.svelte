@@ -12,7 +12,7 @@
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
   import { adopt, checkMembers, store, tag } from './add';
-  import { ASSET, idsOf } from './assets';
+  import { ASSET, detach, idsOf, type AssetDocument } from './assets';
 
   let { all, changed, close }: { all: Map<string, Asset>; changed: () => void; close: () => void } = $props();
   const BYTES_MAX = 16 * 1024 * 1024,
@@ -54,8 +54,10 @@
     if (REFUSALS.includes(failure.code)) return failure.rawMessage;
     throw failure;
   }
+  const membersOf = ({ inputs = {} }: AssetDocument) => Object.values(inputs).flatMap(idsOf);
   async function send(sent: AssetLine[]) {
-    const stored = new Set((await definitions(ASSET)).map(({ name }) => name)),
+    const before = await definitions(ASSET),
+      stored = new Set(before.map(({ name }) => name)),
       listed = new Set(sent.map(({ id }) => id)),
       isAsset = (id: string) => stored.has(id) || listed.has(id),
       children = new Map<string, AssetLine[]>();
@@ -79,6 +81,13 @@
           ? await adopt(parent, ids, isAsset).then(() => '', refusal)
           : 'the line of that parent was refused';
       if (problem) for (const { number } of own) answers.set(number, `it is stored, but not in ${parent}: ${problem}`);
+    }
+    // A child leaves its former parents, unless their own line names it.
+    const moved = new Map(sent.filter((it) => it.parent && !problemOf(it)).map(({ id, parent }) => [id, parent]));
+    for (const { name, document } of before) {
+      const named = membersOf(lines.find(({ id }) => id === name) ?? {});
+      for (const id of membersOf(JSON.parse(document) as AssetDocument))
+        if ((moved.get(id) ?? name) !== name && !named.includes(id)) await detach(id, name);
     }
   }
   async function add() {
