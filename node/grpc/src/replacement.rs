@@ -3,6 +3,8 @@
 //! Each step is an ordinary change with its own audit record. The plan has only the steps that are still missing, so a repeated
 //! call completes one that has failed.
 
+mod selections;
+
 use std::sync::Arc;
 
 use drover_cluster::{Cluster, Error};
@@ -79,8 +81,12 @@ impl Party {
         scope.covers_with(&self.device.id, &self.twin.tags, &self.above)
     }
 
+    fn row(&self) -> Row<'_> {
+        Row { device: &self.device, twin: &self.twin }
+    }
+
     fn is_watched_by(&self, rule: &Rule) -> bool {
-        let row = Row { device: &self.device, twin: &self.twin };
+        let row = self.row();
         rule.scope.as_ref().is_none_or(|scope| self.is_in(scope))
             && rule
                 .versions()
@@ -160,17 +166,22 @@ impl Plan {
             Some(own) => it.owner() == Some(own.text()),
             None => it.owner().is_none_or(|text| Scope::parse(text).is_ok_and(|it| old.is_in(&it))),
         };
-        let all = KINDS.into_iter().flat_map(|kind| cluster.all_definitions(kind));
+        let kinds = KINDS.into_iter().chain(selections::UNCHANGED_KINDS);
+        let all = kinds.flat_map(|kind| cluster.all_definitions(kind));
         for definition in all.filter(is_concerned) {
             let (kind, stored) = (definition.kind, definition.content.document());
-            let document = self.ids.rewritten(kind, stored);
-            if definition.rule().is_some_and(|rule| old.is_watched_by(rule))
-                && !Rule::parse(&document).is_ok_and(|rule| self.new.is_watched_by(&rule))
-            {
-                self.warnings.push(format!(
-                    "The rule {} does not apply to {new_id}. Change the rule, or the tags of {new_id}.",
-                    definition.name
-                ));
+            let is_rewritten = KINDS.contains(&kind);
+            let document =
+                if is_rewritten { self.ids.rewritten(kind, stored) } else { stored.clone() };
+            let before = selections::of(kind, stored, old).into_iter();
+            let both = before.zip(selections::of(kind, &document, &self.new));
+            for ((part, _), _) in both.filter(|((_, had), (_, has))| *had && !*has) {
+                let (noun, name) = (kind.name(), &definition.name);
+                self.warnings.push(if caller.require(kind.properties().read).is_ok() {
+                    format!("The {part}{noun} {name} does not apply to {new_id}. Change it, or the tags of {new_id}.")
+                } else {
+                    format!("A {noun} does not apply to {new_id}. Ask an administrator to repeat the replacement.")
+                });
             }
             if document == *stored {
                 continue;

@@ -32,14 +32,21 @@ async fn define_tank(nodes: &Nodes) -> Result<()> {
         "devices": "deviceId = 'gauge-1'", "when": "level > 3.8", "to": "pump", "desired": { "on": false },
     });
     let prefix = json!({ "devices": "STARTS_WITH(deviceId, 'gauge-1')", "when": "level > 9" });
-    let chart = json!({ "widgets": [{ "device": "gauge-1", "reading": "level" }] });
+    let ones = "ENDS_WITH(deviceId, '1')";
+    let fleet = json!({ "show": "fleet", "devices": ones, "reading": "level" });
+    let chart = json!({ "widgets": [{ "device": "gauge-1", "reading": "level" }, fleet] });
+    let route = json!({
+        "url": "http://127.0.0.1:9/", "condition": "$connectionDeviceId = 'gauge-1' AND $body.level > 9",
+    });
     let page = json!({ "devices": "deviceId = 'gauge-1'", "steps": [{ "contacts": ["shift"] }] });
     run(nodes, 0, "contacts put shift --type webhook --url http://127.0.0.1:9/ --template {}")
         .await?;
     for (kind, name, document) in [
         ("rule", "tank-full", stop),
         ("rule", "old-gauges", prefix),
-        ("asset", "tank", json!({ "inputs": { "gauge": "gauge-1" } })),
+        ("asset", "tank", json!({ "inputs": { "gauge": "gauge-1", "ones": { "where": ones } } })),
+        ("route", "erp", route),
+        ("statement", "levels", json!({ "sql": "SELECT * FROM readings WHERE device LIKE '%-1'" })),
         ("dashboard", "plant", chart),
         ("notification", "page", page),
     ] {
@@ -73,6 +80,15 @@ async fn a_new_gauge_stops_the_pump_and_each_caller_changes_only_what_it_may() -
         "Disable gauge-1",
     ]);
     assert_eq!(first[0]["steps"], steps);
+    for missed in [
+        "widget 2 (fleet) of the dashboard plant",
+        "input ones of the asset tank",
+        "route erp",
+        "statement levels",
+    ] {
+        let warning = format!("The {missed} does not apply to gauge-2");
+        assert!(first[0]["warnings"].to_string().contains(&warning), "{missed}: {first:?}");
+    }
     for policy in ["service", "registryReadWrite"] {
         let error = replace_as(&nodes, policy).await.expect_err(policy).to_string();
         assert!(error.contains("lacks a permission"), "{error}");
@@ -85,6 +101,7 @@ async fn a_new_gauge_stops_the_pump_and_each_caller_changes_only_what_it_may() -
     assert!(said.contains("The desired property heat is not copied"), "{said}");
     assert!(said.contains("The rule old-gauges does not apply to gauge-2"), "{said}");
     assert!(said.contains("A notification names gauge-1") && !said.contains("page"), "{said}");
+    assert!(said.contains("A route does not apply") && !said.contains("erp"), "{said}");
     assert_eq!(plan().await?[0]["steps"], json!([steps[6]]));
     nodes.drover(0, &replace).await?;
     assert!(nodes.drover(0, &replace).await?.contains("has already replaced"));

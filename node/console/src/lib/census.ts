@@ -44,7 +44,7 @@ export interface Census extends Counts {
 }
 
 type Counted = Row & { commands?: number };
-type Group = Counted & { name?: unknown; wasActive?: boolean; n: number };
+type Group = Counted & { name?: unknown; statusReason?: string; wasActive?: boolean; n: number };
 
 /** Squares that stand for several devices. */
 const SOME_CONNECTED: Row = { deviceId: '', connectionState: 'Connected' },
@@ -107,9 +107,9 @@ const countOne = (row: Counted, tag: string): Area => ({
 });
 
 async function countAtHub(tag: string, signal: AbortSignal): Promise<Area[]> {
-  // The past does not know `wasActive`.
+  // The past does not know `wasActive`. The tag `replacedBy` would make a group of each replaced device.
   const path = `tags.${segment(tag)}`,
-    by = `connectionState, wasConnected${range.at ? '' : ', wasActive'}`;
+    by = `connectionState, wasConnected, statusReason${range.at ? '' : ', wasActive'}`;
   const { rows } = await ask<Group>(
     statement(
       `${tag && `${path} AS name, `}${by}, COUNT() AS n, SUM(cloudToDeviceMessageCount) AS commands`,
@@ -122,7 +122,7 @@ async function countAtHub(tag: string, signal: AbortSignal): Promise<Area[]> {
     name: display(name),
     total: n,
     connected: row.connectionState === 'Connected' ? n : 0,
-    offline: isOffline(row) ? n : 0,
+    offline: isOffline(row) && row.statusReason !== 'replaced' ? n : 0,
     connectionless: wasActive && !row.wasConnected ? n : 0,
     commands,
   }));

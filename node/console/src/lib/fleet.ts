@@ -18,10 +18,12 @@ export interface Row {
 
 /** The last activity of a device that has never been active. */
 export const NEVER = '0001-01-01T00:00:00Z';
-/** Offline is a device that had a connection and lost it. `IS_DEFINED` lets `NOT` find the devices whose past is not known. */
-export const OFFLINE = "connectionState = 'Disconnected' AND IS_DEFINED(wasConnected) AND wasConnected";
-export const isOffline = ({ connectionState, wasConnected }: Row): boolean =>
-  connectionState === 'Disconnected' && wasConnected === true;
+/** Offline is a device that had a connection and lost it, unless it was replaced. `IS_DEFINED` lets `NOT` find the devices whose past is not known. */
+export const OFFLINE =
+  "connectionState = 'Disconnected' AND IS_DEFINED(wasConnected) AND wasConnected AND NOT IS_DEFINED(tags.replacedBy)";
+export const isReplaced = ({ tags }: Row): boolean => tags?.replacedBy !== undefined;
+export const isOffline = (row: Row): boolean =>
+  row.connectionState === 'Disconnected' && row.wasConnected === true && !isReplaced(row);
 /** It sends without a connection of its own: over HTTPS, or on a topic that names it. */
 export const isConnectionless = ({ wasConnected, lastActivityTime }: Row): boolean =>
   wasConnected === false && (lastActivityTime ?? NEVER) !== NEVER;

@@ -5,7 +5,7 @@
   import { stateOf, title as alarmTitle } from '../lib/alarm';
   import { Open } from '../lib/alarms.svelte';
   import { completeTags } from '../lib/completion';
-  import { groupings, isOffline, nameOf, NEVER, type Row } from '../lib/fleet';
+  import { groupings, isOffline, isReplaced, nameOf, NEVER, type Row } from '../lib/fleet';
   import { Glances } from '../lib/glance.svelte';
   import { keys } from '../lib/keys.svelte';
   import { List } from '../lib/list.svelte';
@@ -197,9 +197,11 @@
                   ? 'connected'
                   : isOffline(row)
                     ? 'offline'
-                    : row.connectionState
-                      ? 'never connected'
-                      : 'unknown'}</span
+                    : isReplaced(row)
+                      ? 'replaced'
+                      : row.connectionState
+                        ? 'never connected'
+                        : 'unknown'}</span
               >
             </span>
             <span role="gridcell" class="cut"><a class="id mono" href={device(row.deviceId)}>{row.deviceId}</a></span>

@@ -108,7 +108,7 @@
                 ><span class="row">
                   <span class="state"
                     >{#if alarm}<Mark severity={alarm.severity} state={stateOf(alarm)} size={13} />{:else}<i
-                        class={isOffline(state) ? 'off' : state.wasConnected ? 'on' : 'new'}
+                        class={isOffline(state) ? 'off' : state.connectionState === 'Connected' ? 'on' : 'new'}
                       ></i>{/if}</span
                   >
                   <a class="cut" href={device(id)} title={id}>{short(name, 80)}</a>
