@@ -100,14 +100,17 @@ impl Schedule {
     /// Whether the window is open at a minute since 1970. `None`: the zone is unknown.
     ///
     /// A switching time that summer time skips takes effect at the jump. If the jump skips two, they would cancel each other, so
-    /// both follow the former clock.
+    /// both follow the former clock. An hour that is repeated keeps the state in which its first pass has ended.
     fn is_within(&self, minute: i64, offset: impl Fn(i64) -> Option<i64>) -> Option<bool> {
         let (former, present) = (offset(minute - JUMP_MINUTES_MAX)?, offset(minute)?);
         let (by_former, by_present) = (self.has(minute + former), self.has(minute + present));
-        if former >= present || by_former == by_present {
+        if former == present {
             return Some(by_present);
         }
         let jump = (minute - JUMP_MINUTES_MAX..=minute).find(|it| offset(*it) == Some(present))?;
+        if former > present {
+            return Some(self.has((minute + present).max(jump - 1 + former)));
+        }
         let is_skipped = minute + former < jump + present
             && self.has(jump - 1 + former) != by_former
             && self.has(jump + present) != by_former;

@@ -38,8 +38,13 @@ fn a_silent_device_is_switched_at_both_ends_of_the_hours_as_the_back_test_says()
 fn hours_follow_the_local_clock_across_midnight_and_the_end_of_summer_time() {
     let mut night = following("", "22:00", "06:00");
     assert_eq!(run(&mut night, 0, 30 * HOUR), [60, 5 * HOUR, 21 * HOUR, 29 * HOUR]);
-    let mut twice = following("", "02:15", "02:45");
-    assert_eq!(run(&mut twice, 0, 3 * HOUR), [900, 2_700, 4_500, 6_300]);
+    for (from, until, switches) in [
+        ("02:15", "02:45", [900, 2_700]),
+        ("02:30", "03:00", [1_800, 7_200]),
+        ("01:00", "02:30", [60, 1_800]),
+    ] {
+        assert_eq!(run(&mut following("", from, until), 0, 3 * HOUR), switches, "{from}");
+    }
 }
 
 #[test]
