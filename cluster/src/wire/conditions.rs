@@ -39,6 +39,10 @@ pub(crate) fn with_item<T>(
     if let Some(names) = content.system_property(error_texts::PROPERTY) {
         error_texts::apply(names, &mut samples);
     }
+    if is_read && (samples.is_empty() || samples.iter().any(|it| it.tags.is_some())) {
+        // They come first, so that a good tag of the same time does not meet the former value.
+        samples.splice(0..0, content.bad_tags(stored.at, stored.source));
+    }
     samples.sort_by_key(|sample| sample.time);
     let whole = (is_read && samples.is_empty()).then(|| utf8_body(&content)).flatten();
     let has_none = body != Body::Unread && samples.is_empty();

@@ -99,6 +99,12 @@ impl Content {
         samples
     }
 
+    /// See [`samples::bad_tags`].
+    pub(crate) fn bad_tags(&self, received: LogTime, source: Source) -> Vec<Sample> {
+        let body = self.json().filter(|_| source.has_samples());
+        body.map(|it| samples::bad_tags(it, &self.envelope(received, source))).unwrap_or_default()
+    }
+
     /// Like [`Sample::stated`], for a message without samples.
     pub(crate) fn stated_outside(&self, received: LogTime, source: Source) -> Option<LogTime> {
         samples::stated_outside(&self.envelope(received, source))

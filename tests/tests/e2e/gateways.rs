@@ -159,7 +159,8 @@ async fn a_sparkplug_value_of_bad_quality_does_not_replace_the_last_good_one() -
     node.publish("spBv1.0/g/DDATA/n/d", bad).await?;
     let admin = nodes.admin(0)?;
     assert_eq!(last_error(&admin, "g:n").await?, "");
-    assert_eq!(last_body(&admin, "g:n~d").await?, json!({"p": 9}));
+    assert_eq!(last_body(&admin, "g:n~d").await?, json!({"p": null}));
+    assert_eq!(crate::rules::run(&nodes, 0, "readings g:n~d").await?[0]["value"], 9);
     Ok(())
 }
 

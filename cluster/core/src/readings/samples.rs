@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::clock::{self, AHEAD_MS_MAX, BEHIND_MS_MAX, Unit};
 use super::layout::{Layout, TimeField};
+use super::tag_list::TagList;
 use super::{NAME_BYTES_MAX, find, is_reading, lenient, number};
 use crate::document::{Object, Value};
 use crate::ids::LogTime;
@@ -127,9 +128,24 @@ impl Envelope<'_> {
 ///
 /// A body that is not JSON has none. A value such as `nan` is null, and the other values count.
 pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
+    read(body, envelope, TagList::reading)
+}
+
+/// The elements of a tag list that have a bad quality or no value, as nulls. Only rules need them, to end a value that holds.
+pub fn bad_tags(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
+    if envelope.layout.and_then(Layout::decode).is_none_or(|it| it.tag_list.is_none()) {
+        return Vec::new();
+    }
+    read(body, envelope, TagList::gap).into_iter().filter(|it| it.tags.is_some()).collect()
+}
+
+/// Gives the name and the value of an element of a tag list.
+type ReadTag = fn(&TagList, &Object) -> Option<(String, Value)>;
+
+fn read(body: &[u8], envelope: &Envelope<'_>, read_tag: ReadTag) -> Vec<Sample> {
     let layout = envelope.layout.and_then(Layout::decode).unwrap_or_default();
     let at_node = Envelope { received: envelope.divided.unwrap_or(envelope.received), ..*envelope };
-    let mut reader = Reader { envelope: &at_node, layout, samples: Vec::new() };
+    let mut reader = Reader { envelope: &at_node, layout, read_tag, samples: Vec::new() };
     let outer = reader.outer_time();
     let levels: u8 = envelope.name_levels.and_then(|text| text.parse().ok()).unwrap_or(0);
     match lenient::parse(body) {
@@ -157,7 +173,7 @@ pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
 /// Like [`Sample::stated`], for a message without samples.
 pub fn stated_outside(envelope: &Envelope<'_>) -> Option<LogTime> {
     let layout = envelope.layout.and_then(Layout::decode).unwrap_or_default();
-    Reader { envelope, layout, samples: Vec::new() }.outer_time().stated
+    Reader { envelope, layout, read_tag: TagList::reading, samples: Vec::new() }.outer_time().stated
 }
 
 /// Removes the selected readings of a name, and the samples that have no others. Returns whether there were any.
@@ -218,6 +234,7 @@ enum SampleContext {
 struct Reader<'a> {
     envelope: &'a Envelope<'a>,
     layout: Layout,
+    read_tag: ReadTag,
     samples: Vec<Sample>,
 }
 
@@ -348,7 +365,7 @@ impl Reader<'_> {
 
     /// Consecutive tags of one time share a sample, so that a condition can compare them.
     fn push_tag(&mut self, element: &Object, timed: Timed) {
-        let reading = self.layout.tag_list.as_ref().and_then(|list| list.reading(element));
+        let reading = self.layout.tag_list.as_ref().and_then(|list| (self.read_tag)(list, element));
         let Some((name, value)) = reading else { return };
         if let Some(last) = self.samples.last_mut()
             && (last.time, last.source) == (timed.time, timed.source)

@@ -32,6 +32,12 @@ impl TagList {
         is_good.then(|| (name, value.clone()))
     }
 
+    /// The name of an element that gives no reading, with null.
+    pub(super) fn gap(&self, element: &Object) -> Option<(String, Value)> {
+        let name = text(Segment::find(element, &self.name)?)?;
+        self.reading(element).is_none().then_some((name, Value::Null))
+    }
+
     pub(super) fn encode(&self) -> Encoded {
         let quality = self.quality.as_deref().map(written);
         (written(&self.name), written(&self.value), quality, self.good.clone())

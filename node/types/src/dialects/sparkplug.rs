@@ -278,10 +278,13 @@ impl Reader<'_> {
                 Some(template) if template.is_definition == Some(true) => {}
                 Some(template) => self.read(template.metrics, &name, time, depth + 1)?,
                 None => {
-                    if let Some(value) = metric.value(datatype, self.habits)
-                        && !self.is_bad
-                    {
+                    let value = metric.value(datatype, self.habits);
+                    if !self.is_bad && metric.is_null != Some(true) {
+                        let Some(value) = value else { continue };
                         self.add(&name, time, value);
+                    } else if !name.starts_with("Properties/") {
+                        // It ends the value that rules hold.
+                        self.add(&name, time, Json::Null);
                     }
                 }
             }

@@ -437,7 +437,8 @@ fn a_sparkplug_metric_that_is_bad_or_stale_gives_no_reading() {
         let motor = Metric { template, ..born("m", 3, 19) };
         let birth = vec![with_quality(code, one("p", 1)), with_quality(code, motor), one("q", 2)];
         let heard = dialect.hear("spBv1.0/g/NBIRTH/n", &payload(0, birth), NOW).unwrap().unwrap();
-        let values = if is_good { json!({"p": 1, "m": {"t": 1}, "q": 1}) } else { json!({"q": 1}) };
+        let value = is_good.then_some(1);
+        let values = json!({"p": value, "m": {"t": value}, "q": 1});
         assert_eq!(heard.parts[0].readings, Some(json!({"ts": 5, "values": values})));
         let data = payload(1, vec![aliased(1, 2)]);
         let heard = dialect.hear("spBv1.0/g/NDATA/n", &data, NOW).unwrap().unwrap();
