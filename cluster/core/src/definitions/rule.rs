@@ -307,6 +307,14 @@ impl Rule {
         self.source == Source::Telemetry && self.conditions().any(Condition::needs_body)
     }
 
+    /// Whether it acts on the properties of telemetry. They are as old as the samples of their message.
+    pub fn acts_on_properties(&self) -> bool {
+        let mut signals = self.conditions().flat_map(Condition::signals);
+        self.source == Source::Telemetry
+            && self.acts()
+            && signals.any(|it| !it.is_of_body() && !it.is_of_twin())
+    }
+
     /// Whether it sends a command or changes the twin.
     pub fn acts(&self) -> bool {
         self.command.is_some() || self.desired.is_some()

@@ -18,12 +18,11 @@ use self::explanation::Recorder;
 use super::decision::{Steps, spend};
 use super::instance::Instance;
 use super::version::{Version, signals};
-use super::{Needs, Transition};
+use super::{Needs, Timing, Transition};
 use crate::alarm::evidence::Values;
 use crate::alarm::{BUDGET_DELAY_MS, Spending};
 use crate::definitions::{Rule, Share, Zones};
 use crate::ids::{DeviceId, Etag, FamilyHash, LogTime};
-use crate::operations::PACE;
 use crate::outages::Outages;
 use crate::query::Scope;
 use crate::query::budget::OverBudget;
@@ -75,8 +74,8 @@ pub struct TestedDevice {
     /// Its last sample came after a newer one.
     is_behind: bool,
     spending: Spending,
-    /// Of the actions beyond the default budget.
-    pace: Spending,
+    /// Since when the budget delays the action of its active alarm.
+    delayed: Option<LogTime>,
     /// The raise of its active alarm has acted.
     has_acted: bool,
     /// When its active alarm was raised.
@@ -182,7 +181,7 @@ impl TestedDevice {
             order: Order::Empty,
             is_behind: false,
             spending: Spending::default(),
-            pace: Spending::default(),
+            delayed: None,
             has_acted: false,
             active: None,
             defined_since: None,
@@ -438,7 +437,11 @@ impl Backtester {
         let mut steps = Steps::default();
         // A sample with only the names of `until` leaves `when` as it was.
         steps.is_defined = device.defined_since.is_some();
-        device.instance.look(&self.version, sample, at, device.is_replay, &mut steps);
+        if sample.is_some() {
+            device.instance.look(&self.version, sample, at, device.is_replay, &mut steps);
+        } else {
+            device.instance.wake(&self.version, at, device.is_replay, &mut steps);
+        }
         if !steps.is_empty() || steps.is_over_budget {
             self.note(device, &mut steps, at);
         }
@@ -451,15 +454,17 @@ impl Backtester {
             self.over_budget.get_or_insert_with(|| device.id.clone());
         }
         for what in steps.take() {
-            if let Transition::Raise { text, values, .. } = what {
+            if let Transition::Raise { text, values, timing, .. } = what {
                 self.raise(device, text, values, at);
+                if !matches!(timing, Timing::Late(_)) {
+                    self.act(device, at);
+                }
+            } else if let Transition::Act(_) = what {
+                self.act(device, at);
             } else if let Transition::ActOnClear(_) = what {
                 device.report.clear_actions += u64::from(mem::take(&mut device.has_acted));
             } else if let Transition::Clear(_) = what {
-                let rule = &self.version.rule;
-                if rule.on_clear.is_some() || rule.is_paced() && rule.acts() {
-                    end_delay(device, at);
-                }
+                end_delay(device, at);
                 if let Some(alarm) = end_alarm(device, at) {
                     alarm.cleared = Some(at);
                 }
@@ -467,15 +472,18 @@ impl Backtester {
         }
     }
 
-    fn raise(&mut self, device: &mut TestedDevice, text: String, values: Values, at: LogTime) {
+    fn act(&self, device: &mut TestedDevice, at: LogTime) {
         let (rule, report) = (&self.version.rule, &mut device.report);
         if rule.acts() {
-            let is_allowed = device.spending.spend(rule.at_most, at)
-                || rule.is_paced() && device.pace.spend(PACE, at);
-            device.has_acted = is_allowed;
-            let acts = is_allowed || rule.on_clear.is_some() || rule.is_paced();
+            device.has_acted = device.spending.spend(rule.at_most, at) || rule.is_paced();
+            device.delayed = (!device.has_acted && rule.on_clear.is_some()).then_some(at);
+            let acts = device.has_acted || device.delayed.is_some();
             *(if acts { &mut report.actions } else { &mut report.over_budget }) += 1;
         }
+    }
+
+    fn raise(&mut self, device: &mut TestedDevice, text: String, values: Values, at: LogTime) {
+        let (rule, report) = (&self.version.rule, &mut device.report);
         report.alarm_count += 1;
         device.active = (!rule.is_per_event).then_some(at);
         if self.named < ALARMS_MAX {
@@ -488,7 +496,7 @@ impl Backtester {
 
 /// A raise that the budget delays has acted, unless its alarm ends during the delay.
 fn end_delay(device: &mut TestedDevice, at: LogTime) {
-    let Some(raised) = device.active.filter(|_| !device.has_acted) else { return };
+    let Some(raised) = device.delayed.take() else { return };
     device.has_acted = at.since_ms(raised) >= BUDGET_DELAY_MS;
     if !device.has_acted {
         device.report.actions = device.report.actions.saturating_sub(1);

@@ -3,6 +3,7 @@
 //! Windows run on the time of the device, and timers on that of the log. The lag of the latest sample converts one into the other.
 
 mod arrival;
+mod expiry;
 mod freshness;
 mod present;
 mod verdict;
@@ -383,7 +384,7 @@ impl Instance {
         }
     }
 
-    /// Takes a sample, or that time has passed. `at` is the time of both the log and the device, as in a back-test.
+    /// Takes a sample. `at` is the time of both the log and the device, as in a back-test.
     pub(super) fn look(
         &mut self,
         version: &Version,
@@ -435,7 +436,7 @@ impl Instance {
         let moment = self.moment(version, now);
         self.step(version, None, moment, is_replay, steps);
         let (place, is_raised) = (self.place(), self.is_raised());
-        let lacks_evidence = self.lacks_evidence(&version.rule, moment);
+        let lacks_evidence = self.withholds(version, is_raised, moment);
         let is_due = |wait: &mut Wait| !is_replay && !wait.is_withheld && wait.due <= now;
         if let Some(rare) = &mut self.rare {
             if let Some(wait) = &mut rare.wait {
@@ -603,7 +604,7 @@ impl Instance {
                 .then_some(moment.measured)
         };
         let is_outside = || self.is_outside_hours(version, moment.time);
-        let stale = self.lacks_evidence(rule, moment).then_some(moment.measured);
+        let stale = self.withholds(version, !self.is_raised(), moment).then_some(moment.measured);
         let (phase, what) = match (self.phase, when) {
             (Phase::Normal | Phase::Muted, Some(true)) if rule.is_per_event => {
                 if message.is_some_and(|sample| rule.when.makes_event(sample)) && !is_outside() {

@@ -124,9 +124,16 @@ pub struct Item<'a, 'm> {
 }
 
 impl<'a, 'm> Item<'a, 'm> {
-    /// Its samples with their times, without repeats. An item without any counts as one, at the time when it was received.
+    /// When the device made it: the newest time of its samples, or else its creation time.
+    fn time(self, received: LogTime) -> LogTime {
+        let own = self.samples.iter().map(|it| it.time).rfind(|time| *time != received);
+        own.or(self.stated.map(|it| it.min(received))).unwrap_or(received)
+    }
+
+    /// Its samples with their times, without repeats. An item without any counts as one.
     pub fn samples(self, received: LogTime) -> impl Iterator<Item = (LogTime, Cached<'a, 'm>)> {
-        let whole = self.samples.is_empty().then(|| (received, Cached::new(self.message)));
+        let whole =
+            self.samples.is_empty().then(|| (self.time(received), Cached::new(self.message)));
         let timed = move |it: &'a Sample| Cached::timed(self.message, it);
         self.samples.iter().filter(|it| !it.is_duplicate).map(timed).chain(whole)
     }
@@ -570,7 +577,7 @@ impl Engine {
     ) -> Vec<Decision> {
         // Most messages have one sample, and need no list.
         let (one, many): ([_; 1], Vec<_>);
-        let whole = [(at, Cached::new(item.message))];
+        let whole = [(item.time(at), Cached::new(item.message))];
         let samples: &[_] = match item.samples {
             [] => &whole,
             [only] => {
@@ -583,7 +590,6 @@ impl Engine {
             }
         };
         let timed = Arrival { samples, received: at, offset: cause, is_replay: self.is_replay };
-        let untimed = Arrival { samples: &whole, ..timed };
         self.look(device, at, cause, cause.next(), |instance, version, (through, start), steps| {
             // Skip the items that the saved state already includes.
             let is_known = instance.progress == Progress::Restored && cause < through;
@@ -598,7 +604,15 @@ impl Engine {
                 let later = item.samples.iter().filter(|it| !hides(it.stated));
                 shown.extend(later.map(|it| Cached::timed(item.message, it)));
             }
-            let all = if version.reads_samples { timed } else { untimed };
+            let undated: [_; 1];
+            let all = if version.reads_samples {
+                timed
+            } else if version.acts_on_properties {
+                Arrival { samples: &whole, ..timed }
+            } else {
+                undated = [(at, Cached::new(item.message))];
+                Arrival { samples: &undated, ..timed }
+            };
             let arrival = if has_hidden { Arrival { samples: &shown, ..all } } else { all };
             if is_wanted && version.checked.contains(&cause) {
                 instance.take_checked(version, &arrival, steps);

@@ -43,7 +43,7 @@ impl Engine {
     /// The versions of the rules whose state depends on earlier items.
     pub fn remembering(&self) -> Vec<Etag> {
         let looks_back = |active: &&Active| {
-            active.version.reads_samples || active.rule().conditions().any(|one| one.reach_ms() > 0)
+            active.version.is_dated() || active.rule().conditions().any(|one| one.reach_ms() > 0)
         };
         self.rules.iter().filter(looks_back).map(|active| active.definition.etag).collect()
     }
@@ -134,7 +134,7 @@ impl Engine {
             let version = &self.rules[instance.place()].version;
             let touching = item.samples(received).filter(|(_, it)| version.is_touched(it));
             if let Some(newest) =
-                touching.map(|(time, _)| time).max().filter(|_| version.reads_samples)
+                touching.map(|(time, _)| time).max().filter(|_| version.is_dated())
             {
                 instance.recall(version, newest, received);
             }

@@ -25,10 +25,12 @@ const SHOWN_BYTES_MAX: usize = 64;
 
 /// A version of a rule, ready to run for a share of the devices.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts that each message needs")]
 pub(super) struct Version {
     pub(super) rule: Arc<Rule>,
     pub(super) needs: Needs,
     pub(super) reads_samples: bool,
+    pub(super) acts_on_properties: bool,
     /// Whether it keeps the latest values of readings. Then every sample of a device matters.
     pub(super) is_holding: bool,
     pub(super) types: Arc<HoldsByType>,
@@ -69,14 +71,15 @@ impl Version {
     }
 
     fn of(mut rule: Rule, share: Share, zones: Zones, types: Arc<HoldsByType>) -> Self {
-        let reads_samples = rule.reads_samples();
+        let (reads_samples, acts_on_properties) = (rule.reads_samples(), rule.acts_on_properties());
         let stale_ms = reads_samples.then_some(rule.stale_ms);
-        rule.when = rule.when.running(stale_ms, rule.schedule.is_some(), &types);
-        rule.until = rule.until.map(|until| until.running(stale_ms, false, &types));
+        let acts = rule.acts();
+        rule.when = rule.when.running(stale_ms, rule.schedule.is_some(), acts, &types);
+        rule.until = rule.until.map(|until| until.running(stale_ms, false, acts, &types));
         let devices = Expression::condition(rule.devices.as_deref().unwrap_or_default());
         let needs = Needs {
             any: true,
-            body: rule.conditions().any(Condition::needs_body),
+            body: acts_on_properties || rule.conditions().any(Condition::needs_body),
             twin: rule.conditions().any(Condition::needs_twin),
         };
         // The text was checked when the rule was read.
@@ -93,6 +96,7 @@ impl Version {
             rule: Arc::new(rule),
             needs,
             reads_samples,
+            acts_on_properties,
             is_holding,
             types,
             zones,
@@ -138,7 +142,12 @@ impl Version {
     /// Whether the age of its samples matters.
     #[inline]
     pub(super) fn acts_on_samples(&self) -> bool {
-        self.reads_samples && self.rule.acts()
+        self.reads_samples && self.rule.acts() || self.acts_on_properties
+    }
+
+    /// Whether it runs on the time of the device.
+    pub(super) fn is_dated(&self) -> bool {
+        self.reads_samples || self.acts_on_properties
     }
 
     pub(super) fn has_steps(&self) -> bool {

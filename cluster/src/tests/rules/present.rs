@@ -1,7 +1,11 @@
 //! Rules act on the present: the runner gives them tags, types and stored values, and commits what they withhold.
 
+use drover_core::documents::iso_time;
 use drover_core::json::parse_object;
 use drover_core::operations::UpdateTwin;
+use drover_core::query::Segment;
+use drover_core::readings::layout::Layout;
+use drover_core::readings::tag_list::TagList;
 
 use super::*;
 
@@ -86,4 +90,50 @@ async fn a_rare_state_stays_the_latest_value_and_holds_for_a_new_rule_and_its_te
     until("the alarm", async || hub.has_open("warm")).await;
     let test = Box::pin(hub.cluster().backtest(&rule, since)).await.expect("a test");
     assert_eq!(test.alarm_count, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_properties_of_an_old_message_move_nothing() {
+    for when in ["$properties.level = 'high'", "$properties.level = 'high' OR u > 8"] {
+        let hub = Hub::start(1, "t > 8", None).await;
+        hub.define_rule("full", json(&format!(r#"{{"when":"{when}","desired":{{"on":1}}}}"#)))
+            .await;
+        let has_acted = async || {
+            let twin = hub.cluster().twin(&id("pump")).await.expect("a twin");
+            twin.desired.properties.contains_key("on")
+        };
+        for (age_ms, body) in [(7_200_000, "binary"), (5_400_000, r#"{"t":1}"#), (0, "binary")] {
+            let created = iso_time(hub.cluster().now().minus_ms(age_ms));
+            let content = Content {
+                body: body.into(),
+                system: vec![("iothub-creation-time-utc".to_owned(), Some(created))],
+                application: vec![("level".to_owned(), Some("high".to_owned()))],
+            };
+            hub.session.append(vec![content.encode()]).await.expect("stored");
+            sleep(Duration::from_secs(14)).await;
+            let found = (has_acted().await, hub.has_open("full:@action"));
+            assert_eq!(found, (age_ms == 0, age_ms > 0), "{when}, {age_ms} ms ago");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_of_bad_quality_ends_its_held_value() {
+    let hub = Hub::start(1, "t > 99", None).await;
+    hub.define("warm", "door = true AND t > 8").await;
+    let [name, value, quality] = ["id", "v", "q"].map(|key| vec![Segment::Member(key.to_owned())]);
+    let tag_list = Some(Box::new(TagList { name, value, quality: Some(quality), good: None }));
+    let layout = Layout { tag_list, ..Layout::default() }.encode();
+    for (body, is_open) in [
+        (r#"[{"id":"door","v":true}]"#, false),
+        (r#"[{"id":"t","v":9},{"id":"door","v":true,"q":false}]"#, false),
+        (r#"[{"id":"t","v":10}]"#, false),
+        (r#"[{"id":"door","v":true}]"#, true),
+    ] {
+        let system = vec![(Layout::PROPERTY.to_owned(), Some(layout.clone()))];
+        let content = Content { body: body.into(), system, ..Content::default() };
+        hub.session.append(vec![content.encode()]).await.expect("stored");
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(hub.has_open("warm"), is_open, "{body}");
+    }
 }

@@ -36,11 +36,15 @@ impl Condition {
         self,
         stale_ms: Option<u64>,
         is_timed: bool,
+        acts: bool,
         types: &HoldsByType,
     ) -> Self {
         let names_tag = self.tested().iter().any(|it| it.tag().is_some());
         let averages_step = self.parsed.windows.iter().any(|window| {
             window.function == Function::Average && window.argument.names(&|it| types.has_step(it))
+        });
+        let outlasts_values = self.parsed.windows.iter().any(|window| {
+            acts && window.function == Function::For && Some(window.reach_ms()) > stale_ms
         });
         let mut kept = self.kept.to_vec();
         let mut add = |is_wanted: fn(&Signal) -> bool| {
@@ -53,7 +57,7 @@ impl Condition {
         if names_tag || is_timed || self.states() > 0 {
             add(Signal::is_of_twin);
         }
-        if stale_ms.is_some() && (names_tag || averages_step) {
+        if stale_ms.is_some() && (names_tag || averages_step || outlasts_values) {
             add(Signal::is_of_body);
         }
         let is_holding = kept.iter().any(Signal::is_of_body);
@@ -269,6 +273,36 @@ impl Condition {
         let tests_lost =
             |part: &Expression<Signal>| super::tests_presence(part) && part.names(&is_lost);
         self.parsed.expressions().any(|expression| expression.any(&tests_lost))
+    }
+
+    /// Whether it can have this value only because a `for` has lasted whose readings have expired.
+    pub(crate) fn rests_on_expired(
+        &self,
+        memory: &[State],
+        truth: bool,
+        moment: Moment<'_>,
+    ) -> bool {
+        if !memory.iter().any(|it| matches!(it, State::Lasted(_))) {
+            return false;
+        }
+        let view = self.view(memory, None, moment);
+        let has_expired = if self.is_holding {
+            self.tested().iter().any(|it| it.is_of_body() && view.get(it) == Datum::Undefined)
+        } else {
+            moment.time.since_ms(moment.latest) > self.stale_ms
+        };
+        if !has_expired || self.holds(memory, None, moment) == Ok(Some(!truth)) {
+            return false;
+        }
+        let mut fresh = memory.to_vec();
+        for (place, window) in self.parsed.windows.iter().enumerate() {
+            if matches!(memory[place], State::Lasted(_))
+                && self.view(&fresh, None, moment).truth(&window.argument) == Ok(None)
+            {
+                fresh[place] = State::Unknown;
+            }
+        }
+        fresh != memory && self.holds(&fresh, None, moment) == Ok(None)
     }
 
     /// Its value by the readings that have not expired. A duration that still counts is false here.

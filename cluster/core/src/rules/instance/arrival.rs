@@ -264,10 +264,12 @@ impl Instance {
     }
 
     /// Sensors of one device may report with different delays. So an older sample is only behind the present if one of its own names
-    /// is, or if windows would get it more than a minute too late.
+    /// is, or if windows or properties would get it more than a minute too late.
     fn is_behind(&self, version: &Version, sample: &dyn Scope<Signal>, measured: LogTime) -> bool {
         let has_windows = || version.rule.conditions().any(|condition| condition.states() > 0);
-        self.has_newer(version, sample, measured) || is_late(measured, self.latest) && has_windows()
+        let has_only_properties = || version.acts_on_properties && !version.has_any_reading(sample);
+        self.has_newer(version, sample, measured)
+            || is_late(measured, self.latest) && (has_windows() || has_only_properties())
     }
 
     fn has_newer(&self, version: &Version, sample: &dyn Scope<Signal>, measured: LogTime) -> bool {

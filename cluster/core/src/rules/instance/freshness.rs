@@ -23,7 +23,8 @@ pub(super) fn may_be_stale(rule: &Rule, alarm: &Alarm, now: LogTime) -> bool {
         Some(note) if !alarm.is_active => now.since_ms(note.at),
         Some(_) | None => 0,
     };
-    rule.reads_samples() && (alarm.is_withheld.is_some() || lag_ms > rule.stale_ms)
+    (rule.reads_samples() || rule.acts_on_properties())
+        && (alarm.is_withheld.is_some() || lag_ms > rule.stale_ms)
 }
 
 impl Instance {
@@ -63,7 +64,7 @@ impl Instance {
         if is_fresh {
             age.is_stale = age.is_stale && !self.is_shown(&version.rule, Some(sample), moment);
         } else if version.acts_on_samples() {
-            age.is_stale |= version.has_any_reading(sample);
+            age.is_stale |= version.acts_on_properties || version.has_any_reading(sample);
         }
         self.set_age(age);
     }
@@ -109,7 +110,7 @@ impl Instance {
     ) {
         let is_withheld =
             self.rare.as_ref().and_then(|it| it.wait).is_some_and(|it| it.is_withheld);
-        if !is_withheld || self.lacks_evidence(&version.rule, moment) {
+        if !is_withheld || self.withholds(version, self.is_raised(), moment) {
             return;
         }
         let (time, now, rare) = (moment.measured, moment.received, self.rare());

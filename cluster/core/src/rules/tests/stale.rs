@@ -138,3 +138,55 @@ fn neither_a_new_leader_nor_an_edit_acts_or_reports_a_withheld_action_again() {
     shard.pass(102);
     assert_eq!(shard.actions(), 1);
 }
+
+/// The device sends one body, and then the other one every half hour, if there is one. Three hours pass.
+fn after_silence(rule: &str, first: &str, others: &str) -> Shard {
+    let mut shard = Shard::new(rule, "{}");
+    shard.send(0, first);
+    for step in (1..=6).filter(|_| !others.is_empty()) {
+        shard.send(step * HOUR / 2, others);
+    }
+    shard.pass(3 * HOUR + 60);
+    shard
+}
+
+#[test]
+fn a_duration_over_an_expired_value_raises_its_alarm_and_only_a_fresh_sample_acts() {
+    for (when, first, others, acts) in [
+        ("t > 80 for '2h'", r#"{"t":95}"#, "", false),
+        ("t > 80 for '2h'", r#"{"t":95}"#, r#"{"u":1}"#, false),
+        ("t > 80 for '30m'", r#"{"t":95}"#, "", true),
+        ("(t > 80 AND u = 1) for '2h'", r#"{"t":95}"#, r#"{"u":1}"#, false),
+        ("t > 80 for '5m' AND count(u, '1d') > 4", r#"{"t":95}"#, r#"{"u":1}"#, false),
+        ("(t > 80 OR u = 1) for '2h'", r#"{"t":95}"#, r#"{"u":1}"#, true),
+        ("door = true for '2h'", r#"{"door":true}"#, r#"{"u":1}"#, true),
+        ("door = true for '2h'", r#"{"door":true}"#, "", false),
+        ("missing(t, '1h') for '90m'", r#"{"t":95}"#, "", true),
+    ] {
+        let mut shard = after_silence(&format!(r#"{{"when":"{when}"}}"#), first, others);
+        assert!(shard.alarm().is_some_and(|it| it.is_active), "{when}");
+        assert_eq!((shard.actions(), shard.has_withheld()), (acts.into(), !acts), "{when}");
+        assert_eq!(shard.backtest(0, 4 * HOUR).actions, u64::from(acts), "{when}");
+        shard.fail_over();
+        shard.pass(4 * HOUR);
+        assert_eq!(shard.actions(), u64::from(acts), "{when}");
+        shard.send(4 * HOUR, r#"{"t":95,"u":1,"door":true}"#);
+        shard.pass(4 * HOUR + 1);
+        assert_eq!((shard.actions(), shard.has_withheld()), (1, false), "{when}");
+        assert_eq!(shard.backtest(0, 4 * HOUR + 1).actions, 1, "{when}");
+    }
+}
+
+#[test]
+fn an_expired_value_withholds_on_clear_but_not_the_end_of_the_hours() {
+    let slow = TANK.replace("t < 70", "t < 70 for '2h'");
+    let mut shard = after_silence(&slow, &sample(0, 95), "");
+    shard.send(4 * HOUR, &sample(4 * HOUR, 60));
+    shard.pass(7 * HOUR);
+    assert!(shard.is_cooling() && shard.has_withheld());
+
+    let hours = r#""t > 80 for '5m'","schedule":{"from":"00:00","until":"02:00","zone":"UTC"}"#;
+    let rule = TANK.replace(r#""t > 80","until":"t < 70""#, hours);
+    let shard = after_silence(&rule, &sample(0, 95), r#"{"u":1}"#);
+    assert_eq!((shard.actions(), shard.is_cooling()), (2, false));
+}
