@@ -13,6 +13,9 @@ pub enum Error {
     /// The data on this disk must not be trusted until an operator has checked it: see `docs/operate/troubleshooting.md`.
     #[error("the storage of this node failed: {0}")]
     Storage(String),
+    /// The store of a single node is damaged, and its next start can mend that.
+    #[error("the storage of this node failed: {0}. Start the node again to repair it")]
+    Repairable(String),
     /// The key file is missing, cannot be read, or lacks the key of the store. The data is intact.
     #[error("{0}")]
     Key(String),

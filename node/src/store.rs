@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use drover_base::config::Config;
+use drover_cluster::raft::repair;
 use drover_cluster::storage::{self, RocksStorage};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use tokio::task::spawn_blocking;
@@ -53,7 +54,7 @@ pub(crate) async fn open(config: &Config) -> Result<Arc<RocksStorage>, Error> {
         reserve_bytes: Some(config.storage.reserve.bytes()),
         keys: key::for_opening(config)?,
     };
-    let opened = spawn_blocking(|| RocksStorage::open(settings)).await;
+    let opened = spawn_blocking(move || repair::open(&settings)).await;
     match opened {
         Ok(Ok(storage)) => Ok(Arc::new(storage)),
         Ok(Err(storage::Error::Unsupported { what })) => Err(Error::Unsupported(what)),

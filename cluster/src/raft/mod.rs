@@ -24,6 +24,7 @@ mod pace;
 mod position;
 mod receive;
 pub mod recover;
+pub mod repair;
 pub(crate) mod replication_lag;
 pub mod runtime;
 pub mod shard_group;

@@ -170,6 +170,8 @@ impl<'a> Readers<'a> {
                         add(&group, self.loss(kind.named(&group), sources, next)?);
                     }
                 }
+                // It has no position, only recorded gaps.
+                ReaderKind::History => {}
                 ReaderKind::MqttSession | ReaderKind::SharedSubscription => {
                     for reader in observed.subscribers.iter().filter(|it| it.kind == kind) {
                         add(&reader.name, Loss { is_at_risk: true, ..self.recorded(reader) });

@@ -358,7 +358,12 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
             AdvanceRestore { restore, shards: ShardCount::DEFAULT, devices: vec![device] }.into()
         }),
         alarm::run(),
-        (prop::sample::select(ReaderKind::ALL.to_vec()), offset(), offset())
+        // No operation has the kind `History`.
+        (
+            prop::sample::select(ReaderKind::ALL[..ReaderKind::History as usize].to_vec()),
+            offset(),
+            offset()
+        )
             .prop_map(|(kind, first, next)| Gap::before(first, next, kind.named("a")).into()),
         prop::sample::select(vec![
             Heartbeat::Regular,

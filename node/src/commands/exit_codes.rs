@@ -9,7 +9,7 @@ impl From<error::Error> for Failure {
         let code = match error {
             error::Error::Failed(_) => 1,
             error::Error::Listen { .. } => 10,
-            error::Error::Storage(_) => 11,
+            error::Error::Storage(_) | error::Error::Repairable(_) => 11,
             error::Error::Unsupported(_) => 12,
             error::Error::Emptied(_) | error::Error::WasMember(_) => 13,
             error::Error::Key(_) => 14,

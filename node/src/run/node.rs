@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::Router;
@@ -51,6 +51,7 @@ use crate::sockets::Sockets;
 /// All parts that were started.
 pub(super) struct RunningNode {
     cluster: Cluster,
+    store: Weak<storage::RocksStorage>,
     certificates: Arc<Certificates>,
     mqtt: mqtt::Server,
     amqp: amqp::Server,
@@ -71,7 +72,7 @@ impl RunningNode {
         let bootstrap = bootstrap::open(&config.node.data)?;
         let limiter = ConnectionLimiter::new("peers", ports.peers);
         let devices = threads::start(Purpose::Devices)?;
-        let (cluster, certificates) =
+        let (cluster, store, certificates) =
             start_cluster(config, sockets.peer, limiter, &devices, tasks).await?;
 
         let stop = CancellationToken::new();
@@ -134,7 +135,7 @@ impl RunningNode {
         let proxies = proxies(config);
         let serving = grpc::serve(sockets.grpc, tls, proxies, services, limits, stop.clone());
         let grpc = tasks.spawn(Endless("gRPC listener"), serving.map(log_failure));
-        Ok(Self { cluster, certificates, mqtt, amqp, https, grpc, stop })
+        Ok(Self { cluster, store, certificates, mqtt, amqp, https, grpc, stop })
     }
 
     pub(super) fn cluster(&self) -> &Cluster {
@@ -150,7 +151,11 @@ impl RunningNode {
         tokio::select! {
             // A failed store may make a task fail, too.
             biased;
-            problem = self.cluster.fatal() => Error::Storage(problem),
+            problem = self.cluster.fatal() => {
+                let check = |store: Arc<storage::RocksStorage>| storage::at_length(|| store.is_worth_a_restart());
+                let is_repairable = self.store.upgrade().is_some_and(check);
+                if is_repairable { Error::Repairable(problem) } else { Error::Storage(problem) }
+            }
             problem = self.cluster.outdated() => Error::Unsupported(problem),
             why = self.cluster.emptied() => Error::Emptied(why),
             problem = self.cluster.critical_tasks().failed() => Error::Task(problem),
@@ -182,7 +187,7 @@ async fn start_cluster(
     limiter: ConnectionLimiter,
     devices: &Handle,
     tasks: &CriticalTasks,
-) -> Result<(Cluster, Arc<Certificates>), Error> {
+) -> Result<(Cluster, Weak<storage::RocksStorage>, Arc<Certificates>), Error> {
     threads::start_compactions()?;
     let storage = crate::store::open(config).await?;
     let key_file = config.storage.key_file.clone();
@@ -202,8 +207,9 @@ async fn start_cluster(
         artifacts,
         ..cluster_config(config)
     };
+    let weak = Arc::downgrade(&storage);
     let cluster = Cluster::start(settings, storage, peers, incoming).await;
-    Ok((cluster.map_err(not_started)?, Arc::new(certificates)))
+    Ok((cluster.map_err(not_started)?, weak, Arc::new(certificates)))
 }
 
 /// Nodes that join select other certificates at the admin port, by the server name.

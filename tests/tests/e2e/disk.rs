@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use drover_chaos::disk::{Behaviour, Disk, Writes};
-use drover_proto::admin::GetStatusRequest;
+use drover_proto::admin::{GetStatusRequest, ListGapsRequest};
 use drover_tests::clients::{Admin, Device};
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until, until_ok};
@@ -131,7 +131,7 @@ async fn a_flipped_bit_in_a_table_stops_that_replica_reports_it_and_is_never_ser
 #[tokio::test]
 async fn a_backup_that_finds_a_flipped_bit_stops_that_replica() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
-    let Stored { shard, sent, places, .. } = store_messages(&mut nodes, 3).await?;
+    let Stored { shard, sent, places, .. } = store_messages(&mut nodes, 1, 3).await?;
     let admin = nodes.admin(1)?;
     let back_up = async || {
         let folder = tempfile::tempdir()?;
@@ -166,6 +166,83 @@ async fn a_backup_that_finds_a_flipped_bit_stops_that_replica() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn a_single_node_corrects_a_flipped_bit_and_lists_worse_damage_as_a_gap() -> Result<()> {
+    let mut nodes = Nodes::start_with(1, &[crate::health::ALARMS]).await?;
+    let Stored { sent, places, .. } = store_messages(&mut nodes, 0, 1).await?;
+    flip(&places[0])?;
+    let served = until_ok("the repair", async || {
+        anyhow::Ok(bodies(&nodes.admin(0)?.messages_of("logger").await?))
+    });
+    assert!(served.await == sent && nodes.log(0).contains("corrected a flipped bit"));
+
+    nodes.stop(0)?;
+    let (table, position) = &places[0];
+    fs::OpenOptions::new().write(true).open(table)?.write_all_at(&[0; 16], *position)?;
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    let admin = nodes.admin(0)?;
+    let left = bodies(&admin.messages_of("logger").await?);
+    let from = sent.iter().zip(&left).take_while(|(sent, left)| sent == left).count();
+    let lost = from..from + sent.len() - left.len();
+    assert!(
+        lost.contains(&100) && lost.len() < 100 && left[from..] == sent[lost.end..],
+        "{lost:?}"
+    );
+    let gaps = admin.messages.clone().list_gaps(ListGapsRequest {}).await?.into_inner().readers;
+    let gaps: Vec<_> = gaps.iter().map(|it| (it.kind.as_str(), it.missed)).collect();
+    assert_eq!(gaps, [("history", lost.len() as u64)]);
+    crate::health::until_alarm(&nodes, "data-damaged:1", true).await;
+    let backup = nodes.folder().join("backup").display().to_string();
+    nodes.drover(0, &["cluster", "backup", "create", &backup]).await?;
+
+    // The rest is sealed, and a device's history is the same before and after.
+    let history = ["messages", "history", "logger", "--json"];
+    let unsealed = nodes.drover(0, &history).await?;
+    nodes.stop(0)?;
+    nodes.set(0, "storage.seal_after", "1s");
+    nodes.set(0, "storage.segment_span", "1s");
+    nodes.restart(0)?;
+    let is_sealed = |files: &Vec<PathBuf>| !files.is_empty();
+    until("a segment", async || files(&nodes.data(0), "parquet"), is_sealed).await;
+    nodes.until_ready().await;
+    assert!(nodes.drover(0, &history).await? == unsealed);
+    assert!(bodies(&nodes.admin(0)?.messages_of("logger").await?) == left);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_node_starts_with_a_torn_log_unless_it_has_acknowledged_the_lost_part() -> Result<()> {
+    const PAGE: usize = 4_096;
+    let mut nodes = Nodes::start(1).await?;
+    let key = nodes.admin(0)?.create_device("logger").await?;
+    let body: Vec<u8> = (0..8 * PAGE).map(|_| rand::random()).collect();
+    let mut device = Device::connect(nodes.mqtt(0), "logger", &key).await?;
+    device.publish(&device.events(), &body).await?;
+    nodes.stop(0)?;
+    let log = largest(&nodes.data(0), "log")?;
+    let mut bytes = fs::read(&log)?;
+
+    let mut lossy = bytes.clone();
+    lossy[bytes.len() / PAGE / 2 * PAGE..].fill(0);
+    fs::write(&log, &lossy)?;
+    nodes.restart(0)?;
+    assert_eq!(nodes.wait_for_end(0)?, Some(STORAGE_FAILED), "{}", nodes.log(0));
+    assert!(fs::read(&log)? == lossy, "the log was changed");
+
+    // A further record begins a block, and has three pages. Only the first one was written.
+    let start = bytes.len().next_multiple_of(8 * PAGE);
+    bytes.resize(start, 0);
+    bytes.extend([1, 2, 3, 4, 0xf9, 0x2f, 1]);
+    bytes.resize(start + PAGE, 7);
+    bytes.resize(start + 3 * PAGE, 0);
+    fs::write(&log, &bytes)?;
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    assert!(bodies(&nodes.admin(0)?.messages_of("logger").await?) == [body]);
+    Ok(())
+}
+
 /// The device `logger` and its messages.
 struct Stored {
     device: Device,
@@ -177,10 +254,10 @@ struct Stored {
 }
 
 /// Afterwards the first `restarted` nodes have the messages in tables that they have not read yet.
-async fn store_messages(nodes: &mut Nodes, restarted: usize) -> Result<Stored> {
-    let admin = nodes.admin(1)?;
+async fn store_messages(nodes: &mut Nodes, through: usize, restarted: usize) -> Result<Stored> {
+    let admin = nodes.admin(through)?;
     let key = admin.create_device("logger").await?;
-    let mut device = Device::connect(nodes.mqtt(1), "logger", &key).await?;
+    let mut device = Device::connect(nodes.mqtt(through), "logger", &key).await?;
     // Random bodies cannot be compressed, so they can be found in the files.
     // They fill a block of the index, because a start reads the chunks of an open block into the cache.
     let sent: Vec<Vec<u8>> = (0..2_100).map(|_| rand::random::<[u8; 200]>().to_vec()).collect();
@@ -207,7 +284,7 @@ async fn store_messages(nodes: &mut Nodes, restarted: usize) -> Result<Stored> {
 }
 
 async fn flip_a_stored_bit(mut nodes: Nodes) -> Result<()> {
-    let Stored { mut device, shard, sent, places } = store_messages(&mut nodes, 1).await?;
+    let Stored { mut device, shard, sent, places } = store_messages(&mut nodes, 1, 1).await?;
     flip(&places[0])?;
     let admin = nodes.admin(1)?;
 

@@ -38,6 +38,9 @@ named! {
         MqttSession = "mqtt-session",
         #[n(6)]
         SharedSubscription = "shared-subscription",
+        /// Items that a damaged disk has destroyed for all readers. The name says where they were.
+        #[n(7)]
+        History = "history",
     }
 }
 

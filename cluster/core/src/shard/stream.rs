@@ -151,6 +151,12 @@ impl Stream {
         }
     }
 
+    /// Notes that damage has destroyed items before an offset. Their period is no silence.
+    pub fn lose(&mut self, before: Offset, times: Range<LogTime>) {
+        self.note_holes(Sources::ALL, before);
+        self.outages.get_or_insert_default().lose(times);
+    }
+
     /// Whether such items of these sources may follow an offset. The audit log is in no stream, so it may always lack some.
     pub fn may_lack(&self, sources: Sources, from: Offset) -> bool {
         let mut holes = self.holes.iter().flatten();

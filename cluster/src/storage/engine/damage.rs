@@ -13,7 +13,7 @@ use drover_core::ids::{ShardId, Span};
 use tempfile::TempDir;
 
 use super::conformance::{ALL, group, key, put, scan, sync, write};
-use super::import;
+use super::{import, torn_log};
 use crate::storage::{
     Batch, Chunk, Error, HighWaterMark, Order, RocksStorage, Settings, Storage, Table, Write,
 };
@@ -112,6 +112,55 @@ async fn a_torn_last_record_is_an_ordinary_crash() {
     cut(&file(folder.path(), "log"), |length| length - 3);
     let storage = open(folder.path()).expect("the store opens");
     assert_eq!(count(&storage, Table::Log), Ok(RECORDS as usize - 1));
+}
+
+#[tokio::test]
+async fn a_last_record_that_ends_in_zeros_is_dropped_only_if_all_else_is_sound() {
+    let folder = temporary();
+    let storage = open(folder.path()).expect("a new store");
+    write(&storage, vec![put(Table::Twin, 1, "synced", &"x".repeat(3_000))]);
+    write(&storage, vec![put(Table::Twin, 1, "torn", &"y".repeat(70_000))]);
+    log_to_disk(&storage);
+    // The zeros begin in its first fragment, with its second one, and in its last one.
+    for written in [4_096, 32_768, 69_632] {
+        let crashed = killed(folder.path());
+        let (log, settings) = (file(crashed.path(), "log"), settings(crashed.path()));
+        let mut torn = fs::read(&log).expect("readable");
+        torn[written..].fill(0);
+        let drop_tail = |bytes: &[u8], checked: Result<(), Error>| {
+            fs::write(&log, bytes).expect("writable");
+            assert!(matches!(open(crashed.path()), Err(Error::Corrupt { .. })));
+            let is_dropped = torn_log::drop_tail(&settings, |_| checked) == Ok(true);
+            assert_eq!(fs::read(&log).expect("readable") != bytes, is_dropped);
+            is_dropped
+        };
+        for place in [1_000, torn.len() - 1] {
+            let mut flipped = torn.clone();
+            flipped[place] ^= 1;
+            assert!(!drop_tail(&flipped, Ok(())), "a bit at {place}, zeros from {written}");
+        }
+        assert!(!drop_tail(&torn, Err(Error::Io { what: "it was acknowledged".into() })));
+        assert!(drop_tail(&torn, Ok(())));
+        assert_eq!(count(&open(crashed.path()).expect("it opens"), Table::Twin), Ok(1));
+    }
+}
+
+#[test]
+fn the_check_of_the_stream_corrects_a_bit_even_in_records_that_are_deleted() {
+    let folder = temporary();
+    let storage = RocksStorage::open_held(settings(folder.path())).expect("a new store");
+    let flush = || storage.database.db().flush_cf(storage.database.family(Table::Stream));
+    for number in 0..2_000 {
+        write(&storage, vec![put(Table::Stream, 1, &format!("{number:06}"), "a message")]);
+    }
+    flush().expect("a sound disk");
+    let table = file(folder.path(), "sst");
+    let range = key(1, "")..key(2, "");
+    write(&storage, vec![Write::DeleteRange { table: Table::Stream, range }]);
+    let sound = fs::read(&table).expect("readable");
+    flip_a_bit_in_the_middle(&table);
+    assert_eq!(storage.check_stream(), Ok(()));
+    assert!(fs::read(&table).expect("readable") == sound && storage.files().has_damaged_record());
 }
 
 fn with_a_damaged_file() -> TempDir {

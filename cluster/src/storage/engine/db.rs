@@ -14,6 +14,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use drover_core::ids::{GroupId, Span};
@@ -34,7 +35,7 @@ use super::files::Disk;
 use super::high_water::{self, HighWaterMarkFile, check_format, of_file, sync_folder};
 use super::tuning::{self, Settings};
 use super::usage::FreeSpace;
-use super::{import, scrub};
+use super::{import, scrub, stream_repair};
 use crate::storage::migration;
 use crate::storage::{
     Batch, Error, Export, Files, HighWaterMark, Import, OnDurable, OnFailure, Order, Record,
@@ -62,9 +63,11 @@ pub struct RocksStorage {
 /// RocksDB, with its errors as ours.
 pub(super) struct Database {
     db: DB,
-    failure: Failure,
+    pub(super) failure: Failure,
     pub(super) cipher: Cipher,
-    files: Files,
+    pub(super) files: Files,
+    /// Whether a start would try to repair the stream, and the last one has left it sound.
+    pub(super) is_repairable: AtomicBool,
 }
 
 impl fmt::Debug for RocksStorage {
@@ -76,6 +79,18 @@ impl fmt::Debug for RocksStorage {
 impl RocksStorage {
     /// Opens the store in `settings.folder`, or makes a new one there.
     pub fn open(settings: Settings) -> Result<Self, Error> {
+        let store = Self::open_held(settings)?;
+        store.start_compactions().map(|()| store)
+    }
+
+    pub(crate) fn start_compactions(&self) -> Result<(), Error> {
+        let (db, stream) = (&self.database.db, self.database.family(Table::Stream));
+        db.set_options_cf(stream, &[("disable_auto_compactions", "false")])
+            .map_err(|error| of_rocksdb(&error))
+    }
+
+    /// Opens the store without compacting the stream, so that it can be checked first.
+    pub(crate) fn open_held(settings: Settings) -> Result<Self, Error> {
         let open =
             || Self::open_with(settings.clone(), |database| Box::new(move || database.fsync()));
         let (folder, store) = (&settings.folder, open()?);
@@ -110,14 +125,15 @@ impl RocksStorage {
             HighWaterMarkFile::create(&high_water_path)?;
         }
         let high_water = HighWaterMarkFile::open(&high_water_path, failure.clone())?;
-        let db = open_tables(&settings, &db_path)?;
+        let db = stream_repair::take_over(open_tables(&settings, &db_path)?, &settings, &db_path)?;
         // RocksDB does not sync the name of its own folder.
         sync_folder(&settings.folder).map_err(|error| of_file(&settings.folder, &error))?;
         let history = settings.folder.join("history");
         let history = Disk::open(history.clone()).map_err(|error| of_file(&history, &error))?;
         let files = Files::new(history, settings.block_cache_bytes);
+        let (cipher, is_repairable) = Default::default();
         let database =
-            Arc::new(Database { db, failure: failure.clone(), cipher: Cipher::default(), files });
+            Arc::new(Database { db, failure: failure.clone(), cipher, files, is_repairable });
         import::recover(&database, &import::folder(&settings.folder))?;
         let commit = Commit::start(flush(Arc::clone(&database)), failure)?;
         let free_space = FreeSpace::new(settings.folder.clone(), settings.reserve_bytes);
@@ -160,9 +176,12 @@ impl Storage for RocksStorage {
         self.database.failure.check()?;
         let family = self.database.family(table);
         let records = self.database.db.raw_iterator_cf_opt(family, bounded(range));
-        self.database.report_damage(scan(records, order, limit, |key, value| {
-            decompress(table, self.database.cipher.decrypt(table, key, value)?)
-        }))
+        self.database.report_damage(
+            table,
+            scan(records, order, limit, |key, value| {
+                decompress(table, self.database.cipher.decrypt(table, key, value)?)
+            }),
+        )
     }
 
     fn write(&self, mut batch: Batch) -> Result<(), Error> {
@@ -264,8 +283,18 @@ impl Database {
     }
 
     /// The node's status shows a damaged record, whatever its reader does with the error.
-    pub(super) fn report_damage<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
-        read.inspect_err(|error| self.files.report_if_corrupt(error))
+    pub(super) fn report_damage<T>(
+        &self,
+        table: Table,
+        read: Result<T, Error>,
+    ) -> Result<T, Error> {
+        read.map_err(|error| {
+            self.files.report_if_corrupt(&error);
+            let needs_restart = table == Table::Stream
+                && matches!(error, Error::Corrupt { .. })
+                && self.is_repairable.load(Ordering::Relaxed);
+            if needs_restart { self.note(error) } else { error }
+        })
     }
 
     pub(super) fn get(
@@ -276,7 +305,7 @@ impl Database {
     ) -> Result<Option<Bytes>, Error> {
         self.failure.check()?;
         let found = self.db.get_cf_opt(self.family(table), key, options);
-        let found = self.report_damage(found.map_err(|error| of_rocksdb(&error)))?;
+        let found = self.report_damage(table, found.map_err(|error| of_rocksdb(&error)))?;
         found.map(|value| self.cipher.decrypt(table, key, value)).transpose()
     }
 
@@ -320,7 +349,7 @@ impl Database {
 
 /// RocksDB opens a store only with all of its column families, and a newer build may have added some. They are ignored while they
 /// are empty. A store with records in one is refused, because snapshots and backups would leave them out.
-fn open_tables(settings: &Settings, path: &Path) -> Result<DB, Error> {
+pub(super) fn open_tables(settings: &Settings, path: &Path) -> Result<DB, Error> {
     let (options, failed) = (tuning::database(settings), |error| of_rocksdb(&error));
     let mut others = BTreeSet::new();
     if path.join("CURRENT").exists() {

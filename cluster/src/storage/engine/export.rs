@@ -120,7 +120,10 @@ fn read(
     // These records are read once, and need no place in the cache.
     options.fill_cache(false);
     let records = view.raw_iterator_cf_opt(database.family(table), options);
-    database.report_damage(scan(records, Order::Ascending, limit, |key, value| {
-        database.cipher.decrypt(table, key, value)
-    }))
+    database.report_damage(
+        table,
+        scan(records, Order::Ascending, limit, |key, value| {
+            database.cipher.decrypt(table, key, value)
+        }),
+    )
 }

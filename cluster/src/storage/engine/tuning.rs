@@ -113,6 +113,8 @@ fn family(table: Table, cache: &Cache) -> Options {
     options.set_level_compaction_dynamic_level_bytes(true);
     if table == Table::Stream {
         options.set_level_zero_file_num_compaction_trigger(STREAM_FLUSHES_PER_COMPACTION);
+        // Until `RocksStorage::start_compactions`.
+        options.set_disable_auto_compactions(true);
     }
     options
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use drover_core::change::Thinning;
+use drover_core::device::Device;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId, TruncationCount};
 use drover_core::message::Sources;
 use drover_core::outages::cover;
@@ -159,6 +160,29 @@ pub(crate) fn mark(
         }
     }
     Ok(Write::Put { table: Table::StreamNote, key, value: encode(&deleted) })
+}
+
+/// The writes that mark these periods as incomplete for every device of a shard: the senders of damaged chunks are unknown.
+pub(super) fn mark_all(
+    storage: &dyn Storage,
+    shard: ShardId,
+    lost: &[Range<LogTime>],
+) -> Result<Vec<Write>, Error> {
+    let mut writes = Vec::new();
+    for_each(storage, Table::Device, keys::identities_after(shard, None), |(_, value)| {
+        let device: Device = decoded("a device", decode(value))?;
+        let key = key(shard, Some(device.id.as_str()));
+        let mut deleted = read(storage, &key)?.unwrap_or_default();
+        let unrolled = deleted.unrolled.entry(device.generation.get()).or_default();
+        for periods in [&mut deleted.periods, unrolled] {
+            for period in lost {
+                cover(&mut periods.0, period.clone(), PERIODS_MAX);
+            }
+        }
+        writes.push(Write::Put { table: Table::StreamNote, key, value: encode(&deleted) });
+        Ok(())
+    })?;
+    Ok(writes)
 }
 
 /// The bounds of the samples in a segment.

@@ -18,6 +18,7 @@ pub mod positions;
 pub mod readings;
 pub mod rollups;
 pub(crate) mod runs;
+pub(crate) mod salvage;
 pub mod segments;
 pub(crate) mod selection;
 pub(crate) mod senders;
