@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use super::{Members, violation};
+use super::{Define as _, DeviceType, Members, violation};
 use crate::document::{Object, Value, Violation};
 use crate::query::formula::{Formulas, Written};
-use crate::query::{Path, Segment};
+use crate::query::{Path, Segment, formula_check};
 
 /// Each sample runs all formulas, and each message carries their names.
 const FORMULAS_MAX: usize = 32;
@@ -27,6 +27,27 @@ pub struct AssetType {
     /// How long the last value of a member counts.
     pub stale_after_ms: u64,
     pub formulas: Arc<Formulas>,
+}
+
+impl DeviceType {
+    /// Those of one sample, or those of an asset.
+    pub fn any_formulas(&self) -> Option<&Formulas> {
+        self.formulas.as_deref().or(self.asset.as_ref().map(|it| &*it.formulas))
+    }
+
+    /// The checks before a proposal, which a stored type need not pass. A document that cannot be read passes.
+    pub fn check_formulas(document: &Object) -> Result<(), Violation> {
+        let kind = Self::read(document).ok();
+        let Some(formulas) = kind.as_ref().and_then(Self::any_formulas) else { return Ok(()) };
+        if formulas.tags().len() > FORMULA_TAGS_MAX {
+            let problem = format!("use at most {FORMULA_TAGS_MAX} tags in all formulas");
+            return Err(violation("readings", problem));
+        }
+        formulas.written().iter().try_for_each(|Written { name, text, .. }| {
+            let key = format!("readings.{}.formula", Segment::written(name));
+            formula_check::check(text).map_err(|problem| violation(&key, problem))
+        })
+    }
 }
 
 /// Returns the formulas of one sample, or else what an asset computes. `members`: those of `document`.
@@ -54,10 +75,6 @@ pub(super) fn read(
     }
     let formulas = Formulas::parse(all, every > 0);
     let formulas = Arc::new(formulas.map_err(|(place, it)| violation(&keys[place], it))?);
-    if formulas.tags().len() > FORMULA_TAGS_MAX {
-        let problem = format!("use at most {FORMULA_TAGS_MAX} tags in all formulas");
-        return Err(violation("readings", problem));
-    }
     if every == 0 {
         return Ok(((!keys.is_empty()).then_some(formulas), None));
     }
@@ -98,8 +115,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::definitions::Kind;
     use crate::definitions::fixtures::{LEGAL, assert_paths};
-    use crate::definitions::{Define as _, DeviceType, Kind};
     use crate::ids::LogTime;
     use crate::json::{parse_object, render_value};
     use crate::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX};
@@ -269,12 +286,15 @@ mod tests {
                 (one("a", 513), "readings.a.formula"),
                 (many(32), LEGAL),
                 (many(33), "readings"),
-                (tagged(16), LEGAL),
-                (tagged(17), "readings"),
                 (json!({"staleAfter": "1s"}), "staleAfter"),
                 (json!({"every": "1s", "staleAfter": "604801s"}), "staleAfter"),
             ],
         );
+        let check = |count| {
+            let document = parse_object(tagged(count).to_string().as_bytes()).expect("it is JSON");
+            DeviceType::check_formulas(&document).map_err(|wrong| wrong.path)
+        };
+        assert_eq!([check(16), check(17)], [Ok(()), Err("readings".to_owned())]);
         let asset = typed(&json!({"every": "2s", "staleAfter": "7d"})).unwrap().asset.unwrap();
         assert_eq!([asset.every_ms, asset.stale_after_ms], [2_000, 604_800_000]);
     }

@@ -4,6 +4,7 @@
 
 use std::cell::RefCell;
 
+use super::routing::names_a_tag;
 use super::{Datum, Expression, Path, Scope, Segment};
 use crate::document::{Object, Value};
 use crate::named::named;
@@ -193,12 +194,27 @@ impl Formulas {
 
     /// For each formula, whether it reads one of the marked [`Self::needs`], directly or through other formulas.
     pub(crate) fn dependents(&self, needs: &[bool]) -> Vec<bool> {
+        self.readers(
+            |name| matches!(name, Operand::Members(need, _) if needs.get(*need) == Some(&true)),
+        )
+    }
+
+    /// The readings that are computed from one of the same sample. All names are as [`written`] gives them.
+    pub fn results_of(&self, reading: &str) -> Vec<String> {
+        let name_of = |place: usize| Segment::written(&self.written[place].name);
+        let found = self.readers(|name| match name {
+            Operand::Own(place) => name_of(*place) == reading,
+            Operand::Measured(path) => written(path) == reading,
+            Operand::Tag(_) | Operand::Members(..) => false,
+        });
+        (0..found.len()).filter(|place| found[*place]).map(|it| name_of(it).into_owned()).collect()
+    }
+
+    fn readers(&self, is_source: impl Fn(&Operand) -> bool) -> Vec<bool> {
         let mut found = vec![false; self.written.len()];
         for (place, expression) in &self.steps {
-            let depends = expression.names(&|name: &Operand| match name {
-                Operand::Own(other) => found[*other],
-                Operand::Members(need, _) => needs.get(*need) == Some(&true),
-                Operand::Measured(_) | Operand::Tag(_) => false,
+            let depends = expression.names(&|name: &Operand| {
+                is_source(name) || matches!(name, Operand::Own(other) if found[*other])
             });
             found[*place] = depends;
         }
@@ -234,12 +250,16 @@ fn calculates_with(formula: &Expression<Operand>, place: usize) -> bool {
     })
 }
 
+/// The path after `tags.`, or after `$twin.tags.` as rules may write it. `None`: the name is no tag.
+pub(super) fn tag_path(path: &[Segment]) -> Option<&[Segment]> {
+    let has_twin = path.first()?.member().is_some_and(|it| it.eq_ignore_ascii_case("$twin"));
+    let path = &path[usize::from(has_twin)..];
+    names_a_tag(path).then(|| &path[1..])
+}
+
 /// `None`: the name is no tag. `known`: the tags so far.
 fn tag(path: &[Segment], known: &mut Vec<Vec<Segment>>) -> Option<Operand> {
-    let (first, rest) = path.split_first()?;
-    if first.member() != Some("tags") || rest.first().and_then(Segment::member).is_none() {
-        return None;
-    }
+    let rest = tag_path(path)?;
     let place = known.iter().position(|other| other == rest).unwrap_or(known.len());
     if place == known.len() {
         known.push(rest.to_vec());
@@ -308,7 +328,7 @@ fn ordered(mut left: Vec<Step>, written: &[Written]) -> Result<Vec<Step>, (usize
 }
 
 /// Undefined if the result cannot be a reading.
-fn reading(result: Datum<'_>) -> Datum<'static> {
+pub(super) fn reading(result: Datum<'_>) -> Datum<'static> {
     match result {
         // Adding zero turns minus zero into zero.
         Datum::Number(number) | Datum::Numeral(number, _) => Datum::number(number + 0.0),
@@ -500,7 +520,7 @@ mod tests {
     fn a_formula_reads_tags_and_has_a_gap_without_them() {
         let texts = [
             "t + tags.offset",
-            "tags.at.floor * tags.offset",
+            "tags.at.floor * $twin.tags.offset",
             "tags.no",
             "tags.at",
             "$body.tags.offset",
@@ -549,6 +569,8 @@ mod tests {
         assert_eq!((formulas.names_json(), formulas.written().len()), (r#"["f0","f1"]"#, 2));
         assert_eq!(["f1", "a"].map(|name| formulas.text_of(name)), [Some("b"), None]);
         assert!(!formulas.reads_time() && of_device(&["a", "ts + 1"]).reads_time());
+        let chain = of_device(&["f2 + 1", "b", "$body.a * 2"]);
+        assert_eq!(["a", "f2", "c"].map(|it| chain.results_of(it).join(" ")), ["f0 f2", "f0", ""]);
         assert_eq!(formulas, of_device(&["a", "b"]));
         assert_ne!(formulas, of_device(&["a", "c"]));
     }

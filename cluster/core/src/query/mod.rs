@@ -11,6 +11,7 @@ mod expression;
 pub(crate) mod firmware;
 pub mod fleet;
 pub mod formula;
+pub(crate) mod formula_check;
 mod functions;
 pub mod holds;
 pub mod index;

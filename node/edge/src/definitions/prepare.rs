@@ -8,7 +8,7 @@ use std::sync::Arc;
 use drover_cluster::wire::{Invalid, zones};
 use drover_core::access::Permission;
 use drover_core::change::Condition;
-use drover_core::definitions::{Change, Definition, Kind, RegisterMap, Rule, secrets};
+use drover_core::definitions::{Change, Definition, DeviceType, Kind, RegisterMap, Rule, secrets};
 use drover_core::document::{Object, Value};
 use drover_types::{PushTarget, changes};
 
@@ -158,6 +158,7 @@ fn check_type(caller: &Caller, document: &Object, stored: Option<&Object>) -> Re
     if let Some(stored) = stored {
         check_outbound(caller, stored)?;
     }
+    DeviceType::check_formulas(document).map_err(|it| Invalid::new(&it.path, it.problem))?;
     let problem = document.get("timeZone").and_then(Value::as_text).and_then(zones::problem);
     problem.map_or(Ok(()), |problem| Err(Invalid::new("timeZone", problem).into()))
 }
