@@ -161,13 +161,13 @@ function follow(given, heading) {
 
 /** The recipes of the guide: run hours as bars, and one setpoint for the pumps of all stations. */
 async function recipes(page, given) {
-  const file = path.join(given.shots, 'running.csv'), samples = [['01T06:00', 1], ['01T07:00', 1], ['01T07:30', 0], ['03T12:00', 1], ['09T12:00', 1]];
+  const file = path.join(given.shots, 'running.csv'), samples = [['01T06:00', 1], ['01T07:00', 1], ['01T07:30', 0], ['02T22:00', 1], ['03T04:00', 0], ['09T12:00', 1]];
   fs.writeFileSync(file, `time,device,running\n${samples.map(([time, value]) => `2026-03-${time}:00Z,pump-1,${value > 0}\n`).join('')}`);
   drover(given, 'import', 'readings', file);
-  assert.deepEqual(follow(given, 'SQL charts')[1].map(({ hours }) => hours), [1.5, 1]);
+  assert.deepEqual(follow(given, 'SQL charts')[1].map(({ hours }) => hours), [1.5, 2, 4]);
   await page.at('/dashboards/hours?device=pump-1&from=2026-03-01T00:00:00Z&to=2026-03-08T00:00:00Z');
   const hours = widgetOf(page, 'Run hours');
-  await hours.getByRole('img', { name: 'hours as bars, between 1.0 and 1.5' }).waitFor();
+  await hours.getByRole('img', { name: 'hours as bars, between 1.5 and 4.0' }).waitFor();
   await has(hours, /1 Mar.*3 Mar/s);
   await page.getByLabel('Device shown').selectOption('pump-2');
   await has(hours, 'no rows');

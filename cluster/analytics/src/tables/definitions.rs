@@ -15,11 +15,11 @@ use futures::stream;
 use super::batch::{Batch, integer, jsonb, schema};
 use crate::error::Error;
 use crate::store::Store;
-use crate::values::{Datum, Type};
+use crate::values::{Datum, Interval, Type};
 
 pub(super) type Column = (&'static str, Type, fn(&str) -> Datum);
 
-const TYPE_READINGS: [Column; 8] = [
+const TYPE_READINGS: [Column; 9] = [
     ("device_type", Type::Text, text),
     ("name", Type::Text, text),
     ("label", Type::Text, text),
@@ -28,6 +28,9 @@ const TYPE_READINGS: [Column; 8] = [
     ("maximum", Type::Float8, float),
     ("counter", Type::Bool, |it| Datum::Bool(it == "true")),
     ("formula", Type::Text, text),
+    ("step", Type::Interval, |it| {
+        it.parse().map(Interval::of_micros).map_or(Datum::Null, Datum::Interval)
+    }),
 ];
 const GEOFENCES: [Column; 2] = [("name", Type::Text, text), ("area", Type::Jsonb, jsonb)];
 const ASSETS: [Column; 7] = [

@@ -428,7 +428,7 @@ fn packed(messages: &[StoredMessage], has_content: bool) -> Bytes {
 
 fn type_readings(definition: &Definition) -> Vec<DefinitionRow> {
     let Some(kind) = definition.device_type() else { return Vec::new() };
-    let formulas = kind.formulas.as_ref().or(kind.asset.as_ref().map(|it| &it.formulas));
+    let formulas = kind.any_formulas();
     let rows = kind.readings.iter().map(|(name, reading)| {
         cells([
             ("device_type", Some(definition.name.clone())),
@@ -439,6 +439,7 @@ fn type_readings(definition: &Definition) -> Vec<DefinitionRow> {
             ("maximum", reading.range.maximum.as_ref().and_then(number).map(|it| it.to_string())),
             ("counter", Some(reading.is_counter.to_string())),
             ("formula", formulas.and_then(|all| all.text_of(name)).map(str::to_owned)),
+            ("step", reading.hold_ms.map(|ms| (ms * 1_000).to_string())),
         ])
     });
     rows.collect()
