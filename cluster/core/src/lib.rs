@@ -39,7 +39,7 @@ pub use meta::{access, leaders, level, membership, moves, placement, splits};
 pub use shard::{
     alarm, change, deletion, delivery, device, event, feedback, gaps, history_cutoff, job, mailbox,
     message, method, module, operations, outages, presence, provisioning, run, shard_operations,
-    shares, source_limits, stream, time_regressions, tracked, twin, upload,
+    shares, source_limits, stream, tag_history, time_regressions, tracked, twin, upload,
 };
 pub(crate) use shard::{command, subject};
 

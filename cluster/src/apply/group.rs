@@ -64,7 +64,7 @@ impl GroupState {
 
     /// Applies the changes of the group's shards, and skips the others. `bytes`: the size of the log entry.
     pub(crate) fn apply(&mut self, entry: GroupEntry, bytes: usize) -> Result<Response, Error> {
-        let GroupEntry { at, changes, shards, .. } = entry;
+        let GroupEntry { at, changes, shards, keeps_tags, .. } = entry;
         let runs = shards.unwrap_or_else(|| vec![(self.first, changes.len() as u32)]);
         let mut changes = changes.into_iter();
         let mut applied = Vec::with_capacity(runs.len());
@@ -72,7 +72,8 @@ impl GroupState {
             let batch = Batch { at, changes: changes.by_ref().take(count as usize).collect() };
             let place = self.place(shard);
             self.touched.extend(place);
-            applied.push(place.map(|place| self.shards[place].apply(batch, bytes)).transpose()?);
+            let apply = |place: usize| self.shards[place].apply(batch, bytes, keeps_tags);
+            applied.push(place.map(apply).transpose()?);
         }
         Ok(Response::Shards(applied))
     }

@@ -17,6 +17,7 @@ mod run_index;
 pub(crate) mod shard;
 pub(crate) mod source_ends;
 pub(crate) mod stream_tail;
+mod tag_history;
 mod thinning;
 pub mod view;
 mod working_set;

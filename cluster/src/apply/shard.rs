@@ -26,6 +26,7 @@ use super::response::Applied;
 use super::run_index::RunIndex;
 use super::source_ends::SourceEnds;
 use super::stream_tail::Publisher;
+use super::tag_history::TagHistories;
 use super::view::ShardView;
 use super::working_set::WorkingSet;
 use super::{broker, mailbox, mutant, thinning};
@@ -52,6 +53,7 @@ pub(crate) struct ShardState {
     shard: ShardId,
     storage: Arc<dyn Storage>,
     records: WorkingSet,
+    tag_histories: TagHistories,
     ledger: Ledger,
     stream: Stream,
     /// As they were last written.
@@ -95,6 +97,7 @@ impl ShardState {
         };
         let state = Self {
             shard,
+            tag_histories: TagHistories::new(Arc::clone(&storage), shard),
             storage,
             records,
             ledger,
@@ -120,6 +123,7 @@ impl ShardState {
         self.held.clear();
         self.recorder.clear();
         self.records = WorkingSet::new(Arc::clone(&self.storage), self.shard);
+        self.tag_histories = TagHistories::new(Arc::clone(&self.storage), self.shard);
         self.stream = state::stream_with_outages(&*self.storage, self.shard)?;
         self.outage_lists = self.stream.outages().clone();
         self.index.load(&*self.storage, &self.stream)?;
@@ -139,6 +143,7 @@ impl ShardState {
         let first = writes.len();
         writes.append(&mut self.writes);
         self.records.write(writes);
+        writes.extend(self.tag_histories.take_writes());
         writes.extend(self.ledger.take_writes());
         writes.extend(self.audit.write());
         state::write_stream(self.shard, &mut self.stream, &mut self.outage_lists, writes);
@@ -169,7 +174,13 @@ impl ShardState {
     }
 
     /// `bytes`: the size of the log entry.
-    pub(crate) fn apply(&mut self, batch: Batch, bytes: usize) -> Result<Applied, Error> {
+    pub(crate) fn apply(
+        &mut self,
+        batch: Batch,
+        bytes: usize,
+        keeps_tags: Option<bool>,
+    ) -> Result<Applied, Error> {
+        self.tag_histories.is_asked = keeps_tags.is_some();
         let before = self.stream.at;
         let mut at = self.stream.advance(batch.at);
         if is_planted(Mutation::LocalClock) {
@@ -366,7 +377,9 @@ impl ShardState {
         let kept = |records: &Records| records.deletions.as_ref().map_or(0, Vec::len);
         let (before, kept_before) = (origin(records), kept(records));
         let model_before = model_id(records);
+        let tagged = self.tag_histories.before(records, change);
         let mut applied = apply_device(records, &mut self.stream, id, change, at);
+        self.tag_histories.follow((id, change), tagged, (&mut *records, &applied), &self.stream)?;
         self.has_retagged |= applied.retagged.is_some() || model_id(records) != model_before;
         records.broker = None;
         let undeleted = records.former.take().filter(|_| before.is_none());
@@ -503,6 +516,7 @@ impl ShardState {
         &mut self,
         Thinning { devices, before, sources, .. }: &Thinning,
     ) -> Result<(), Error> {
+        self.tag_histories.erase(devices)?;
         self.writes.extend(rollups::erase(&*self.storage, self.shard, devices)?);
         self.writes.extend(rollups::erase_boundaries(
             &*self.storage,

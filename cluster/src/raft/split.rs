@@ -25,7 +25,13 @@ impl Groups {
         at: ShardId,
         now: LogTime,
     ) -> Result<(), Error> {
-        let entry = GroupEntry { at: now, changes: Vec::new(), shards: None, split: Some(at) };
+        let entry = GroupEntry {
+            at: now,
+            changes: Vec::new(),
+            shards: None,
+            split: Some(at),
+            keeps_tags: None,
+        };
         group.propose(record::encode(&entry)).await?;
         let patience = Duration::from_millis(self.timing(group.id()).election_min_ms);
         // After this time the replicas stand for election by themselves.

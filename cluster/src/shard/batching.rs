@@ -115,6 +115,7 @@ mod tests {
             change: text.into(),
             connects: None,
             frees: false,
+            may_retag: false,
             due,
             bounds: Vec::new(),
             latches: None,

@@ -61,6 +61,7 @@ impl DeviceContext {
             change,
             connects: None,
             frees: true,
+            may_retag: false,
             due: None,
             bounds: Vec::new(),
             latches: None,

@@ -93,6 +93,7 @@ pub(crate) struct Proposal {
     pub(crate) connects: Option<(DeviceId, NodeId)>,
     /// It frees room, so it is accepted even when the disk is full.
     pub(crate) frees: bool,
+    pub(crate) may_retag: bool,
     /// Until when it may wait for others. `None`, which sorts first: it must not wait.
     pub(crate) due: Option<Instant>,
     /// Of its timed samples, sorted by device.

@@ -15,6 +15,7 @@ use std::time::Duration;
 use drover_core::change::{Done, Effect};
 use drover_core::event::{Event, Happened};
 use drover_core::ids::{DeviceId, LogTime, NodeId, ShardId};
+use drover_core::level::FeatureLevel;
 use drover_core::message::{Source, Sources};
 use drover_core::mutants::{Mutation, is_planted};
 use parking_lot::Mutex;
@@ -112,7 +113,10 @@ impl Proposer {
         if changes == 0 {
             return;
         }
-        let entry = encode_batch(at, self.first, proposals.iter().map(|it| (it.shard, &it.change)));
+        let keeps_tags = proposals.iter().any(|it| it.may_retag)
+            && self.shared.check_level(FeatureLevel::THIRD).is_ok();
+        let encoded = proposals.iter().map(|it| (it.shard, &it.change));
+        let entry = encode_batch(at, self.first, encoded, keeps_tags.then_some(true));
         metrics::entry_proposed(changes, entry.len());
         self.plant_mistakes(&mut proposals);
         let urgent = count_urgent(&proposals);

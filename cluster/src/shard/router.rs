@@ -498,6 +498,8 @@ pub(crate) struct Entry {
     pub(crate) device: Option<DeviceId>,
     pub(crate) connects: bool,
     pub(crate) frees: bool,
+    /// It may write tags or delete a device.
+    pub(crate) may_retag: bool,
     pub(crate) urgency: Urgency,
     /// How long it may wait for another change, whatever its urgency. It is not forwarded.
     pub(crate) wait_ms: u16,
@@ -520,7 +522,17 @@ impl Entry {
             }
         };
         let urgency = if is_bookkeeping(change) { Urgency::NextTick } else { urgency };
-        Self { encoded, device, connects, frees, urgency, wait_ms: 0, bounds: Vec::new() }
+        let may_retag = may_retag(change);
+        Self {
+            encoded,
+            device,
+            connects,
+            frees,
+            may_retag,
+            urgency,
+            wait_ms: 0,
+            bounds: Vec::new(),
+        }
     }
 
     /// The request for a leader at another node.
@@ -548,6 +560,17 @@ fn is_bookkeeping(change: &Change) -> bool {
         return run.decisions.is_empty() && (run.remembered.is_empty() || run.saved.is_some());
     }
     matches!(change, StreamChange::SavePosition(_) | StreamChange::Heartbeat(Heartbeat::Regular))
+}
+
+fn may_retag(change: &Change) -> bool {
+    match change {
+        Change::Device(_, change) | Change::AuditedDevice(_, change, _) => {
+            let is_report =
+                matches!(change, DeviceChange::PatchReported(_) | DeviceChange::Publish(_));
+            change.facts().twin && !is_report
+        }
+        Change::Stream(_) | Change::AuditedStream(..) => !is_bookkeeping(change),
+    }
 }
 
 fn has_only_messages(change: &DeviceChange) -> bool {

@@ -26,7 +26,8 @@ fn submit(shared: &Shared, shard: ShardId, entry: Entry, from: NodeId, caller: C
     let Some(replica) = replicas.get(&shard).filter(|it| it.leadership.borrow().serving) else {
         return caller.answer(Err(not_leader(shared, shard)));
     };
-    let Entry { encoded: change, device, connects, frees, urgency, wait_ms, bounds } = entry;
+    let Entry { encoded: change, device, connects, frees, may_retag, urgency, wait_ms, bounds } =
+        entry;
     let reply = match replica.limiter.admit(change.len(), || format!("shard {shard}")) {
         Ok(permit) => Waiting::new(caller, device.clone(), permit),
         Err(failure) => return caller.answer(Err(failure)),
@@ -34,7 +35,8 @@ fn submit(shared: &Shared, shard: ShardId, entry: Entry, from: NodeId, caller: C
     let connects = device.clone().filter(|_| connects).map(|device| (device, from));
     let lazy = (wait_ms > 0).then(|| Instant::now() + Duration::from_millis(wait_ms.into()));
     let due = shared.commit_delay.due(urgency).max(lazy);
-    let proposal = Proposal { shard, change, connects, frees, due, bounds, latches: None, reply };
+    let proposal =
+        Proposal { shard, change, connects, frees, may_retag, due, bounds, latches: None, reply };
     match device {
         // If the actor is gone, the message is dropped, and its reply tells the caller to try again.
         Some(device) => drop(replica.actor.send_message(ShardMsg::Change(device, proposal))),

@@ -171,8 +171,13 @@ mod tests {
         for earlier in [timer, mark].map(|it| Bytes::from(hex::decode(it).unwrap())) {
             let change: Change = decode(earlier.clone()).unwrap();
             let (today, shards) = (encode(&change), Some(vec![(ShardId::FIRST, 1)]));
-            let entry =
-                GroupEntry { at: LogTime::new(1), changes: vec![change], shards, split: None };
+            let entry = GroupEntry {
+                at: LogTime::new(1),
+                changes: vec![change],
+                shards,
+                split: None,
+                keeps_tags: None,
+            };
             let payload = Some(Payload::Normal(replaced(&encode(&entry), &today, &earlier)));
             let stored = LogEntry { term: 1, payload }.encode_to_vec().into();
             let Some(Payload::Normal(proposal)) =

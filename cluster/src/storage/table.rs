@@ -84,6 +84,8 @@ tables! {
     Extent = 16, "extent", Plain;
     /// Deleted devices and modules that can be undeleted, by id.
     Deletion = 17, "deletion", Filtered;
+    /// The former tags of present and deleted devices, by id and generation.
+    TagHistory = 18, "tag_history", Filtered;
 }
 
 impl Table {

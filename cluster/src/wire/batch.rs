@@ -12,8 +12,9 @@ pub fn encode_batch<'a>(
     at: LogTime,
     first: ShardId,
     changes: impl Iterator<Item = (ShardId, &'a Bytes)> + Clone,
+    keeps_tags: Option<bool>,
 ) -> Bytes {
-    const HEADS_BYTES_MAX: usize = 24;
+    const HEADS_BYTES_MAX: usize = 27;
     const RUN_BYTES_MAX: usize = 9;
     let (mut runs, mut count, mut bytes) = (Vec::<(ShardId, u32)>::new(), 0, HEADS_BYTES_MAX);
     for (shard, change) in changes.clone() {
@@ -25,11 +26,14 @@ pub fn encode_batch<'a>(
     }
     let names_shards = runs.iter().any(|(shard, _)| *shard != first);
     let mut entry = Encoder::new(Vec::with_capacity(bytes + runs.len() * RUN_BYTES_MAX));
-    let head = entry.array(2 + u64::from(names_shards));
+    let head = entry.array(if keeps_tags.is_some() { 5 } else { 2 + u64::from(names_shards) });
     head.and_then(|head| head.encode(at)?.array(count)).expect("writing to memory");
     changes.for_each(|(_, change)| entry.writer_mut().extend_from_slice(change));
-    if names_shards {
-        entry.encode(runs).expect("writing to memory");
+    if names_shards || keeps_tags.is_some() {
+        entry.encode(names_shards.then_some(runs)).expect("writing to memory");
+    }
+    if keeps_tags.is_some() {
+        entry.null().and_then(|entry| entry.encode(keeps_tags)).expect("writing to memory");
     }
     entry.into_writer().into()
 }
@@ -48,14 +52,15 @@ mod tests {
         fn an_entry_names_its_shards_unless_it_changes_only_the_first(batch in testing::batch()) {
             let changes: Vec<_> = batch.changes.iter().map(record::encode).collect();
             let first = changes.iter().map(|change| (ShardId::FIRST, change));
-            prop_assert_eq!(encode_batch(batch.at, ShardId::FIRST, first), record::encode(&batch));
+            prop_assert_eq!(encode_batch(batch.at, ShardId::FIRST, first, None), record::encode(&batch));
 
             let shard = |place: u32| ShardId::new(1 + place / 2, ShardCount::DEFAULT).expect("few");
             let spread = changes.iter().zip(0..).map(|(it, at)| (shard(at), it)).collect::<Vec<_>>();
             let runs: Vec<_> = spread.chunks(2).map(|run| (run[0].0, run.len() as u32)).collect();
             let shards = Some(runs).filter(|runs| !runs.is_empty());
-            let entry = GroupEntry { at: batch.at, changes: batch.changes, shards, split: None };
-            let encoded = encode_batch(batch.at, ShardId::FIRST, spread.into_iter());
+            let keeps_tags = (batch.at.get() % 2 == 0).then_some(true);
+            let entry = GroupEntry { at: batch.at, changes: batch.changes, shards, split: None, keeps_tags };
+            let encoded = encode_batch(batch.at, ShardId::FIRST, spread.into_iter(), keeps_tags);
             prop_assert_eq!(record::decode_exact::<GroupEntry>(encoded).ok(), Some(entry));
         }
     }

@@ -9,6 +9,7 @@ mod firmware;
 pub(crate) mod job;
 mod mailbox;
 mod provisioning;
+pub(crate) mod tag_history;
 mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -496,6 +497,7 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
                 let (offset, last_command) = (Offset::new(etag), CommandSequence::new(generation));
                 Box::new(HistoryCutoff { offset, at: LogTime::new(at), last_command, ahead: None })
             }),
+            retagged: (at % 7 == 0).then(|| Offset::new(etag)),
             registration,
         }
     })

@@ -336,6 +336,7 @@ mod tests {
             controls: None,
             asset: None,
             history_cutoff: None,
+            retagged: None,
             registration: None,
         }
     }

@@ -87,6 +87,11 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         D::SetHistoryCutoff(it) => {
             (Registry, "device.set-history-cutoff", names([("tags", Some(&it.tags))]))
         }
+        D::BackdateTags(it) => {
+            let mut detail = names([("tags", Some(&it.patch))]);
+            detail.insert("since".to_owned(), text(iso_time(it.since.at)));
+            (Registry, "twin.backdate", detail)
+        }
         D::SendCommand(new) => (Operation, "command.send", command(new.id.as_str())),
         D::Once(once) => return of_device(actor, id, &once.plain()),
         D::CancelCommand(it) => (Operation, "command.cancel", command(it.command.as_str())),
@@ -95,6 +100,7 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         D::HandleAlarm(handle) => of_handling(handle),
         D::Connect(_)
         | D::ForgetDeletions(_)
+        | D::ForgetTags(_)
         | D::Subscribe(_)
         | D::Unsubscribe(_)
         | D::Disconnect(_)

@@ -34,6 +34,9 @@ pub struct GroupEntry {
     /// The shards from this one on become a group of their own. Such an entry has no changes.
     #[n(3)]
     pub split: Option<ShardId>,
+    /// `Some`: apply keeps the tags that these changes replace. It needs the third feature level.
+    #[n(4)]
+    pub keeps_tags: Option<bool>,
 }
 
 /// The part of a log entry for one shard: the changes that the proposer collected, and the leader's time stamp.

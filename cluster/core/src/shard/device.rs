@@ -182,6 +182,9 @@ pub struct Device {
     /// `None`: it has no history cutoff.
     #[n(17)]
     pub history_cutoff: Option<Box<HistoryCutoff>>,
+    /// The offset of the last change in its [history of tags](crate::tag_history). `None`: it has no such history.
+    #[n(18)]
+    pub retagged: Option<Offset>,
 }
 
 /// Whether an update ended the live connection's right to send.
@@ -268,6 +271,7 @@ impl Device {
             controls: None,
             asset: None,
             history_cutoff: None,
+            retagged: None,
             registration: None,
         }
     }

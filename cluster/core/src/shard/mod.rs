@@ -36,6 +36,7 @@ pub mod shares;
 pub mod source_limits;
 pub mod stream;
 pub(crate) mod subject;
+pub mod tag_history;
 pub mod time_regressions;
 pub mod tracked;
 pub mod twin;

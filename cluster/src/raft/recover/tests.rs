@@ -32,7 +32,13 @@ fn proposal(entry: &impl record::Record) -> EntryPayload {
 }
 
 fn split(at: u32) -> EntryPayload {
-    proposal(&GroupEntry { at: AT, changes: Vec::new(), shards: None, split: Some(shard(at)) })
+    proposal(&GroupEntry {
+        at: AT,
+        changes: Vec::new(),
+        shards: None,
+        split: Some(shard(at)),
+        keeps_tags: None,
+    })
 }
 
 /// Continues the log of a group of three voters, and applies nothing.

@@ -14,3 +14,4 @@ pub mod registrations;
 pub mod rules;
 pub(crate) mod shared_subscriptions;
 pub mod state;
+pub(crate) mod tag_history;

@@ -128,11 +128,13 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
     samples.check::<Change>("change", drawn(1500, testing::change()));
     samples.check::<Batch>("batch", [tests::patch_batch(tests::nested(1))]);
     let (shards, split) = (Some(vec![(ShardId::FIRST, 0)]), Some(ShardId::FIRST));
-    samples
-        .check("entry", [GroupEntry { at: LogTime::new(1), changes: Vec::new(), shards, split }]);
+    let (at, keeps_tags) = (LogTime::new(1), Some(true));
+    samples.check("entry", [GroupEntry { at, changes: Vec::new(), shards, split, keeps_tags }]);
     samples.check::<Device>("device", drawn(100, testing::device()));
     samples.check("deletion", drawn(1, testing::deletion::deletion()));
     samples.check("undelete", testing::deletion::changes());
+    samples.check("tag-history", testing::tag_history::histories());
+    samples.check("backdate", testing::tag_history::changes());
     samples.check::<Twin>("twin", drawn(50, testing::twin()));
     samples.check::<Event>("event", drawn(300, testing::event()));
     samples.check::<Command>("command", drawn(100, testing::command()));

@@ -24,6 +24,7 @@ mod restore;
 mod revise;
 mod sessions;
 mod supplement;
+mod tag_history;
 mod telemetry;
 #[cfg(test)]
 mod tests;
@@ -55,6 +56,7 @@ pub use revise::ReviseTwin;
 pub(crate) use sessions::needs_gateway;
 pub use sessions::{CreateChild, Join, JoinChild, Leave, RevokeLogin, RunSessionTimer};
 pub use supplement::Supplement;
+pub use tag_history::{BackdateTags, ForgetTags};
 pub use telemetry::{Appended, Telemetry};
 pub use undelete::{ForgetDeletions, Undelete};
 pub use uploads::{BeginUpload, EndUpload};
@@ -247,6 +249,8 @@ operations! {
     50 => Notify(Box<Notify>),
     51 => RecordTold(Box<RecordTold>),
     109 => SetHistoryCutoff(SetHistoryCutoff),
+    340 => BackdateTags(BackdateTags),
+    341 => ForgetTags(ForgetTags),
     120 => FollowRestore(FollowRestore),
     150 => Undelete(Undelete),
     151 => ForgetDeletions(ForgetDeletions),

@@ -38,6 +38,7 @@ fn is_secret_table(table: Table) -> bool {
         | Table::Job
         | Table::Rollup
         | Table::Extent
+        | Table::TagHistory
         | Table::Broker
         | Table::Audit
         | Table::SharedSubscription => false,

@@ -103,6 +103,7 @@ fn pump(authentication: Authentication) -> Device {
         controls: None,
         asset: None,
         history_cutoff: None,
+        retagged: None,
         registration: None,
     }
 }
