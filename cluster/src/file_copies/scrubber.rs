@@ -1,6 +1,7 @@
 //! The scrubber reads all files and tables of this node once a month, so that damage is found while good copies exist.
 //!
 //! A damaged file is fetched again. Damage in a table is only reported: to stop the replica could end a hub that still works.
+//! The stream of a single node is the exception, because a restart repairs it.
 
 use std::sync::Arc;
 use std::time::Duration;
