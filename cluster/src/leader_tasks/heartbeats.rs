@@ -28,7 +28,8 @@ const WAIT_MS_MAX: u64 = 1_100;
 const PAUSE_MS_MAX: u64 = 2_500;
 /// A new leader must begin before its pause counts as an outage.
 const PLAN_INTERVAL: Duration = Duration::from_millis(500);
-/// Delayed logins make this many heartbeats an outage in any [`CAP_PERIOD`]: 15 minutes. Strangers can cause them (decision 99).
+/// Delayed logins and refused certificates make this many heartbeats an outage in any [`CAP_PERIOD`]: 15 minutes. Strangers can
+/// cause both (decision 99).
 const CAP_HEARTBEATS: usize = (15 * 60_000 / INTERVAL_MS) as usize;
 const CAP_PERIOD: Duration = Duration::from_hours(1);
 
@@ -127,8 +128,8 @@ fn is_locked_out(leader: &ShardLeader, cap: &mut LoginCap) -> bool {
     let (own, reported) = (leader.shared.flow_control.lag(), leader.shared.state::<Lockouts>());
     leader.shared.meta().is_some_and(|meta| meta.copy_of.is_some())
         || own.shards.contains(&leader.shard)
-        || reported.locks_out(leader.shard)
-        || (own.delays_logins || reported.delays_logins()) && cap.spend()
+        || reported.lags_in(leader.shard)
+        || (own.delays_logins || reported.keeps_clients_out()) && cap.spend()
 }
 
 /// When a shard needs its next heartbeat.

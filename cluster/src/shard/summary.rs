@@ -69,9 +69,13 @@ impl Lockouts {
         self.0.lock().get(&node).is_some_and(|it| it.is_total)
     }
 
-    /// Whether a node has reported that it lags in this shard, or that devices refuse its certificate.
-    pub(crate) fn locks_out(&self, shard: ShardId) -> bool {
-        self.any(|it| it.is_total || it.lag.shards.contains(&shard))
+    pub(crate) fn lags_in(&self, shard: ShardId) -> bool {
+        self.any(|it| it.lag.shards.contains(&shard))
+    }
+
+    /// Whether a node has reported that clients cannot log in. They have no identity yet, so they may be strangers.
+    pub(crate) fn keeps_clients_out(&self) -> bool {
+        self.any(|it| it.is_total || it.lag.delays_logins)
     }
 
     pub(crate) fn delays_logins(&self) -> bool {

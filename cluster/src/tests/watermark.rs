@@ -127,6 +127,15 @@ async fn a_device_that_waits_at_any_node_gets_no_alarm_and_a_stopped_one_gets_it
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_strangers_excuses_silence_for_a_quarter_of_an_hour() {
+    Box::pin(excuses_a_quarter_of_an_hour(Cluster::note_shed_login)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_certificate_excuses_silence_for_a_quarter_of_an_hour() {
+    Box::pin(excuses_a_quarter_of_an_hour(|cluster| cluster.report_lockout(true))).await;
+}
+
+async fn excuses_a_quarter_of_an_hour(disturb: fn(&Cluster)) {
     let (_pipes, nodes) = watching(1).await;
     let (cluster, began) = (&nodes[0].cluster, nodes[0].cluster.now());
     let stopped = Box::pin(fleet(cluster, "stopped", 2)).await;
@@ -135,7 +144,7 @@ async fn a_flood_of_strangers_excuses_silence_for_a_quarter_of_an_hour() {
 
     let strangers = async {
         for _ in 0..16 * 12 {
-            cluster.note_shed_login();
+            disturb(cluster);
             sleep(Duration::from_secs(5)).await;
         }
     };

@@ -46,7 +46,8 @@ impl Cluster {
         })
     }
 
-    /// Says whether devices refuse an expired certificate of this node. While they do, all shards have an outage.
+    /// Says whether devices refuse an expired certificate of this node. While they do, all shards have an outage, for at
+    /// most 15 minutes an hour.
     pub fn report_lockout(&self, is_locked_out: bool) {
         self.shared.state::<Lockouts>().note(
             self.shared.config.node,
