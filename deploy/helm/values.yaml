@@ -25,6 +25,9 @@ service:
   type: ClusterIP
   annotations: {}
 
+# The namespaces whose pods may read /metrics, such as [monitoring]. A NetworkPolicy keeps all others from that port.
+metricsNamespaces: []
+
 # For the Prometheus Operator, which must be installed.
 serviceMonitor:
   enabled: false
