@@ -128,6 +128,17 @@ impl ClusterClock {
         self.state.lock().readings.insert(node, (ClockOffset::new(wall, answered_ms), now_ms));
     }
 
+    /// The running time and the jumps, for other members to [`Self::adopt`]. `None`: the time is not known yet.
+    pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
+        let estimate = &self.state.lock().estimate;
+        estimate.is_settled().then(|| estimate.checkpoint(self.steady_ms()))
+    }
+
+    /// Learns from another member what has happened before this node has joined, or while it was down.
+    pub(crate) fn adopt(&self, other: Checkpoint) {
+        self.state.lock().estimate.adopt(other, self.steady_ms());
+    }
+
     /// Compares the clocks. `members` counts this node. `is_urgent`: settle on a time even without a majority. Answers whether
     /// the time has jumped.
     pub(crate) fn look(&self, members: usize, is_urgent: bool) -> bool {
@@ -165,7 +176,7 @@ impl ClusterClock {
         let now = state.estimate.checkpoint(steady_ms);
         let has_jumped = state.saved.as_ref().is_some_and(|saved| saved.jumps != now.jumps);
         let saved_ms = state.saved.as_ref().map_or(0, |saved| saved.steady_ms);
-        if !has_jumped && steady_ms < saved_ms + CHECKPOINT_EVERY_MS {
+        if !has_jumped && now.steady_ms < saved_ms + CHECKPOINT_EVERY_MS {
             return;
         }
         state.saved = Some(now.clone());

@@ -9,7 +9,7 @@
 //!   Soon after its start it accepts a step forward at once: a machine without a clock battery starts behind, until NTP answers.
 //! - Deletion by age ignores a jump until the jump itself is that old ([`ClusterTime::aged`]).
 //! - A node cannot tell downtime from a jump. So the steady clock counts only running time, and a [`Checkpoint`] carries it and
-//!   the jumps across restarts.
+//!   the jumps across restarts. A node that is new or was down takes both from a member that has run for longer.
 //!
 //! The steady clock and all readings are arguments.
 
@@ -26,8 +26,8 @@ pub const LASTING_MS: u64 = 30_000;
 const STARTING_MS: u64 = 10 * 60_000;
 /// That step makes up for the time that the machine was off. A larger one must last, like any other jump.
 const FIRST_STEP_MS_MAX: i64 = 30 * 24 * 3_600_000;
-/// A time that has held for this much running time is trusted. Otherwise a new node would delete nothing for as long as data is
-/// kept, which is years.
+/// A restored hub trusts the clock with which it began after this much running time. Otherwise it would delete nothing for as long
+/// as data is kept, which is years.
 const DOUBT_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Beyond this limit the two jumps that are closest in time are merged.
 const JUMPS_MAX: usize = 256;
@@ -91,14 +91,17 @@ pub struct ClusterTime {
     settled_ms: Option<u64>,
     /// A different time that the clock of a single node shows, and since when.
     doubted: Option<(ClockOffset, u64)>,
-    /// By how much the time was set, and when.
+    /// At which running time the time was set, and by how much.
     jumps: Vec<(u64, i64)>,
+    /// What the running time has in addition to the steady clock, because other members have run without this node.
+    missed_ms: u64,
 }
 
 impl ClusterTime {
     /// `known` is the newest time in the node's own data, if it has any. Its clock should not be behind that.
     pub fn new(own: ClockOffset, known: Option<ClockOffset>) -> Self {
-        Self { time: known.unwrap_or(own), settled_ms: None, doubted: None, jumps: Vec::new() }
+        let time = known.unwrap_or(own);
+        Self { time, settled_ms: None, doubted: None, jumps: Vec::new(), missed_ms: 0 }
     }
 
     /// Continues after a restart. The time since the checkpoint counts as a jump.
@@ -109,7 +112,21 @@ impl ClusterTime {
     }
 
     pub fn checkpoint(&self, steady_ms: u64) -> Checkpoint {
-        Checkpoint { steady_ms, time: self.time.at(steady_ms), jumps: self.jumps.clone() }
+        let (time, jumps) = (self.time.at(steady_ms), self.jumps.clone());
+        Checkpoint { steady_ms: self.running_ms(steady_ms), time, jumps }
+    }
+
+    /// Takes the running time and the jumps of a member that has run for longer, and has the same time now.
+    pub fn adopt(&mut self, other: Checkpoint, steady_ms: u64) {
+        let has_run_longer = other.steady_ms > self.running_ms(steady_ms) + APART_MS_MAX;
+        let agrees = ClockOffset::new(other.time, steady_ms).agrees_with(self.time);
+        if self.is_settled() && has_run_longer && agrees {
+            (self.missed_ms, self.jumps) = (other.steady_ms - steady_ms, other.jumps);
+        }
+    }
+
+    fn running_ms(&self, steady_ms: u64) -> u64 {
+        steady_ms + self.missed_ms
     }
 
     pub fn is_settled(&self) -> bool {
@@ -148,19 +165,19 @@ impl ClusterTime {
     }
 
     /// The time by which to judge whether data has this age. A forward jump of the clock does not make earlier messages older, so it
-    /// counts only once the jump itself is as old as that, or 30 days old.
+    /// counts only once the jump itself is as old as that.
     pub fn aged(&self, steady_ms: u64, age_ms: u64) -> LogTime {
-        let age_ms = age_ms.min(DOUBT_MS_MAX);
-        let is_young = |(at, _): &&(u64, i64)| steady_ms.saturating_sub(*at) < age_ms;
+        let is_young =
+            |(at, _): &&(u64, i64)| self.running_ms(steady_ms).saturating_sub(*at) < age_ms;
         // A backward jump cancels only earlier forward jumps: messages may have been stamped while the time was behind.
         let add = |ahead: u64, (_, by): &(u64, i64)| ahead.saturating_add_signed(*by);
         self.time.at(steady_ms).minus_ms(self.jumps.iter().filter(is_young).fold(0, add))
     }
 
-    /// The time by which data of this age is deleted. A node does not know the jumps before its first start, so nothing is old
-    /// until the node has run for this long, or for 30 days.
+    /// The time by which data of this age is deleted. A restored hub does not know the jumps before its first start, so nothing
+    /// is old until it has run for this long, or for 30 days.
     pub fn retention_time(&self, steady_ms: u64, age_ms: u64) -> LogTime {
-        let is_new = steady_ms < age_ms.min(DOUBT_MS_MAX);
+        let is_new = self.running_ms(steady_ms) < age_ms.min(DOUBT_MS_MAX);
         if is_new { LogTime::default() } else { self.aged(steady_ms, age_ms) }
     }
 
@@ -192,7 +209,7 @@ impl ClusterTime {
         if time.agrees_with(former) {
             return;
         }
-        self.jumps.push((steady_ms, time.ahead_of(former)));
+        self.jumps.push((self.running_ms(steady_ms), time.ahead_of(former)));
         // A merge postpones the earlier jump, and with it the jumps that it has absorbed since its predecessor.
         let span = |place: &usize| self.jumps[place + 1].0.saturating_sub(self.jumps[place - 1].0);
         if self.jumps.len() > JUMPS_MAX
@@ -272,16 +289,35 @@ mod tests {
     }
 
     #[test]
-    fn data_that_is_kept_for_years_is_deleted_by_a_time_that_has_held_for_30_days() {
+    fn data_that_is_kept_for_years_never_ages_by_a_jump() {
         let mut node = Node::start(3, RIGHT, &[RIGHT; 3]);
         let age_ms = YEARS.unsigned_abs();
         let by = |node: &Node, steady_ms| node.keeper.retention_time(steady_ms, age_ms);
         assert_eq!(by(&node, 2_591_999_999), LogTime::default());
         assert_eq!(by(&node, 2_592_000_000), RIGHT.at(2_592_000_000));
         node.see(&[wrong(HOUR); 3]);
-        let trusted = node.steady_ms + DOUBT_MS_MAX;
+        let trusted = node.steady_ms + age_ms;
         assert_eq!(by(&node, trusted - 1), RIGHT.at(trusted - 1));
         assert_eq!(by(&node, trusted), wrong(HOUR).at(trusted));
+    }
+
+    #[test]
+    fn a_node_that_joins_after_a_jump_learns_it_and_keeps_it_through_a_restart() {
+        let (day, ahead): (u64, _) = (86_400_000, [wrong(YEARS); 3]);
+        let mut old = Node::start(3, RIGHT, &[RIGHT; 3]);
+        old.see(&ahead);
+        let (joined_ms, age_ms) = (90 * day, 400 * day);
+        // Its steady clock begins at 0.
+        let own = ClockOffset::new(wrong(YEARS).at(joined_ms), 0);
+        let mut new = Node::start(3, own, &[own; 3]).keeper;
+        new.adopt(Checkpoint { time: LogTime::default(), ..old.keeper.checkpoint(joined_ms) }, 0);
+        assert_eq!(new.retention_time(0, age_ms), LogTime::default(), "it has another time");
+        new.adopt(old.keeper.checkpoint(joined_ms), 0);
+        let later_ms = joined_ms + 60 * day;
+        assert_eq!(new.retention_time(60 * day, age_ms), RIGHT.at(later_ms));
+        let mut restarted = ClusterTime::new(wrong(YEARS), None);
+        restarted.resume(new.checkpoint(60 * day));
+        assert_eq!(restarted.retention_time(later_ms, age_ms), RIGHT.at(later_ms));
     }
 
     #[test]

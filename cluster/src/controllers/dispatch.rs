@@ -127,6 +127,7 @@ fn heartbeat_answer(shared: &Shared, from: NodeId) -> HeartbeatAnswer {
         disk,
         locks_out: locks_out.then_some(true),
         lag: (lag != Lag::default()).then_some(lag),
+        checkpoint: shared.clock.checkpoint(),
     }
 }
 

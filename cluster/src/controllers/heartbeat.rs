@@ -82,6 +82,9 @@ async fn say(shared: &Shared, node: NodeId, deadline: Duration) {
         if let Some(clock) = answer.clock {
             shared.clock.note_reading(node, clock, asked);
         }
+        if let Some(checkpoint) = answer.checkpoint {
+            shared.clock.adopt(checkpoint);
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use drover_core::cluster_time::Checkpoint;
 use drover_core::ids::{DeliveryNumber, DeviceId, LogTime, SessionEpoch, ShardId, Version};
 use minicbor::{Decode, Encode};
 
@@ -91,6 +92,9 @@ pub struct HeartbeatAnswer {
     /// Absent if it is empty.
     #[n(6)]
     pub lag: Option<Lag>,
+    /// Its running time, and the jumps of the time.
+    #[n(7)]
+    pub checkpoint: Option<Checkpoint>,
 }
 
 /// The free space of a node's disk.
