@@ -33,6 +33,10 @@ const CHILD: &str = "mqtt-child";
 const DENIED: &str = "mqtt-denied";
 /// Subscribers do not get this copy.
 const WITHHELD: &str = "mqtt-withheld";
+/// The time of samples that state none.
+const CREATED: &str = "iothub-creation-time-utc";
+/// When another hub has stored the message that its route publishes here.
+const ENQUEUED: &str = "iothub-enqueuedtime";
 
 /// A message as its sender has published it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,6 +118,8 @@ impl Publication {
         let correlation = self.correlation.as_ref().map(|bytes| STANDARD.encode(bytes));
         let levels = (meaning.name_levels > 0).then(|| meaning.name_levels.to_string());
         let flag = |is_set: bool| is_set.then_some("1");
+        let said = |wanted: &str| self.user.iter().find(|(name, _)| name == wanted);
+        let created = said(CREATED).or_else(|| said(ENQUEUED)).map(|(_, time)| time.as_str());
         let facts = [
             (TOPIC, Some(self.topic.as_str())),
             (QOS, if self.qos > 1 { Some("2") } else { flag(self.qos == 1) }),
@@ -133,6 +139,7 @@ impl Publication {
             (WITHHELD, flag(!is_home)),
             (RAW, text),
             (RAW_BASE64, base64.as_deref()),
+            (CREATED, created),
         ];
         let given = facts.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
         let user = self.user.iter().map(|(name, value)| (name.as_str(), value.as_str()));

@@ -28,7 +28,9 @@ pub fn system(stored: &StoredMessage, content: &Content) -> BTreeMap<String, Opt
     let own = own.map(|(name, value)| (name.to_owned(), value));
     // A receiver gets either the decoded body or the payload.
     let said = content.system.iter().filter(|(name, _)| !is_payload(name));
-    let said = said.map(|(name, value)| (format!("iothub-{name}"), value.clone()));
+    let said = said.map(|(name, value)| {
+        (format!("iothub-{}", name.strip_prefix("iothub-").unwrap_or(name)), value.clone())
+    });
     said.chain(own).collect()
 }
 
@@ -74,6 +76,12 @@ mod tests {
             message: Properties::parse(bag).and_then(|it| it.with_body(b"")).expect("valid"),
         });
         all(&routed, &routed.content().expect("valid"))
+    }
+
+    #[test]
+    fn the_time_of_a_measurement_keeps_its_name() {
+        let time = "2027-01-05T14:00:00Z";
+        assert_eq!(routed(&format!("$.ctime={time}"))["iothub-creation-time-utc"], time);
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! Follows `docs/guides/sites.md`: two hubs route into one table of PostgreSQL, and one of them loses its line.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use drover_chaos::modbus::Machine;
 use drover_chaos::net::proxy::{Passage, Proxy};
 use drover_chaos::ports::loopback;
 use drover_tests::clients::Device;
@@ -12,6 +14,8 @@ use drover_tests::receivers::Postgres;
 use drover_tests::{needs, programs, until};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
+
+use crate::rules::{run, trucks};
 
 /// Both sites have a device with this id, so its messages have the same shard and the same offsets.
 const PUMP: &str = "pump";
@@ -112,7 +116,7 @@ async fn two_sites_have_each_reading_once_and_at_its_time_after_a_line_was_cut()
     south.nodes.kill(0)?;
     south.nodes.restart(0)?;
     south.nodes.until_ready().await;
-    let odd = json!({ "ts": begin, "motor": { "on": true }, "mode": "eco\0" });
+    let odd = json!({ "ts": begin, "motor": { "on": true }, "mode": "eco\0", "t": "21.5" });
     south.send(&[sample(1), odd]).await?;
     south.until_route_is("unhealthy").await;
     north.send(&[sample(1), sample(2)]).await?;
@@ -120,7 +124,7 @@ async fn two_sites_have_each_reading_once_and_at_its_time_after_a_line_was_cut()
 
     south.line.alter(0, |line| *line = Passage::default());
     let others = "SELECT name, value, text FROM readings WHERE name <> 'pressure' ORDER BY name";
-    until_answer(&database, others, &["mode||eco\u{fffd}", "motor.on|1|"]).await;
+    until_answer(&database, others, &["mode||eco\u{fffd}", "motor.on|1|", "t|21.5|21.5"]).await;
     let complete = ["north|pump|3|2", "south|pump|2002|2001"];
     assert_eq!(database.ask(question).await?, complete);
     let starts = "SELECT DISTINCT (extract(epoch FROM time) - value)::bigint FROM readings WHERE name = 'pressure'";
@@ -132,5 +136,36 @@ async fn two_sites_have_each_reading_once_and_at_its_time_after_a_line_was_cut()
     database.ask(other).await?;
     north.put_route("again").await?;
     until_answer(&database, question, &["east|pump|3|2", complete[0], complete[1]]).await;
+    Ok(())
+}
+
+/// The value and the time of a device's latest reading of this name.
+async fn latest(nodes: &Nodes, device: &str, name: &str) -> Option<[Value; 2]> {
+    let all = run(nodes, 0, &format!("readings {device}")).await.ok()?;
+    let found = all.iter().find(|it| it["name"] == name)?;
+    Some([found["value"].clone(), found["time"].clone()])
+}
+
+#[tokio::test]
+async fn the_backlog_of_an_mqtt_route_keeps_its_times_at_another_hub() -> Result<()> {
+    let networks = [("modbus.networks", r#"["127.0.0.2"]"#)];
+    let (site, centre) = tokio::try_join!(Nodes::start_with(1, &networks), Nodes::start(1))?;
+    let machine = Machine::start(Ipv4Addr::new(127, 0, 0, 2).into()).await?;
+    for (kind, document) in machine.definitions("plc") {
+        site.drover(0, &["definitions", "put", kind, "plc", &document.to_string()]).await?;
+    }
+    trucks(&site, 1).await?[0].send(r#"{"t":21.5}"#).await?;
+    until("a poll", async || latest(&site, "plc~unit", "read").await, Option::is_some).await;
+    machine.stop().await;
+
+    let create = "mqtt users create north --publish north/# --device-topic north/{device}/#";
+    let user = run(&centre, 0, create).await?;
+    let password = user[0]["password"]["secret"].as_str().context("a password")?;
+    let to = format!("mqtt://north:{password}@{}/north/{{device}}", centre.mqtt(0));
+    site.drover(0, &["routes", "put", "centre", "--to", &to, "--from-beginning"]).await?;
+    for (device, copy, name) in [("plc~unit", "plc%7Eunit", "read"), ("truck-0", "truck-0", "t")] {
+        let both = async || (latest(&site, device, name).await, latest(&centre, copy, name).await);
+        until(device, both, |(sent, arrived)| sent.is_some() && sent == arrived).await;
+    }
     Ok(())
 }
