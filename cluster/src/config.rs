@@ -35,12 +35,15 @@ pub struct Config {
     pub addresses: Option<Addresses>,
     /// Retention limits of streams. The leader of a shard plans by its own configuration.
     pub retention: Retention,
+    /// Whether that age spares what an enabled route has not sent.
+    pub age_waits_for_routes: bool,
     /// The part of the disk that all streams may take together, if `retention` has no limit by size. `None`: all of it.
     pub disk_percent: Option<u32>,
     /// Stricter limits for single sources.
     pub source_limits: Vec<SourceLimit>,
     /// Retention limits of the audit log.
     pub audit: audit::Limits,
+    pub audit_age_waits_for_routes: bool,
     /// When old messages become segments.
     pub sealing: Sealing,
     /// The threads that serve devices. They also compare samples with the store. `None`: the cluster's own threads do that.
@@ -52,6 +55,8 @@ pub struct Config {
     pub commands: CommandSettings,
     /// How long the hub's own trouble must last to raise an alarm, at least a second. `None`: it raises none.
     pub alarm_delay: Option<Duration>,
+    /// Whether a hub without backups raises an alarm.
+    pub expects_backups: bool,
     /// A store that does not encrypt its secrets raises an alarm.
     pub expects_encryption: bool,
     /// The IANA name of the site's time zone.
@@ -81,15 +86,18 @@ impl Config {
             zones: BTreeMap::new(),
             addresses: None,
             retention: Retention { age_ms_max: Some(400 * 24 * 3_600_000), bytes_max: None },
+            age_waits_for_routes: false,
             disk_percent: None,
             source_limits: Vec::new(),
             audit: audit::Limits::default(),
+            audit_age_waits_for_routes: false,
             sealing: Sealing::default(),
             device_threads: None,
             task_threads: None,
             background: None,
             commands: CommandSettings::default(),
             alarm_delay: None,
+            expects_backups: false,
             expects_encryption: false,
             time_zone: "UTC".to_owned(),
             artifacts: artifacts::Settings::default(),

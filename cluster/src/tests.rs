@@ -23,6 +23,7 @@ mod heartbeats;
 mod history;
 mod history_cutoff;
 mod jobs;
+mod keeping;
 mod leaders;
 mod live;
 mod log;

@@ -20,7 +20,7 @@ use crate::tls::KeyPair;
 
 pub use load::Sources;
 pub use settings::*;
-pub use units::{ByteSize, ConfigDuration, Listen, Network};
+pub use units::{Age, ByteSize, ConfigDuration, Listen, Network};
 
 /// Splits `host` or `host:port`. An IPv6 address keeps its brackets.
 pub fn split_address(address: &str) -> (&str, Option<u16>) {

@@ -510,6 +510,9 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
             age_ms_max: Some(config.retention.age.as_millis()),
             bytes_max: Some(config.retention.bytes.bytes()).filter(|bytes| *bytes > 0),
         },
+        age_waits_for_routes: config.retention.age == config::Age::Auto,
+        audit_age_waits_for_routes: config.audit.age == config::Age::Auto,
+        expects_backups: config.backup.expected,
         disk_percent: Some(config.retention.disk_percent),
         source_limits: source_limits(config),
         audit: drover_core::audit::Limits {

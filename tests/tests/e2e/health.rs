@@ -74,6 +74,36 @@ async fn a_single_node_pages_for_a_stuck_route_and_for_its_full_disk() -> Result
     Ok(())
 }
 
+#[needs("libfaketime", "time")]
+#[tokio::test]
+async fn a_hub_with_data_has_an_alarm_after_a_day_until_it_has_a_backup() -> Result<()> {
+    let (mut nodes, clock) = Nodes::prepare_with_clock()?;
+    nodes.set(0, ALARMS.0, ALARMS.1);
+    // The tokens of the command line last for a day.
+    clock.set(-8 * 3_600)?;
+    let nodes = nodes.started(1).await?;
+    nodes.admin(0)?.create_device("meter").await?;
+    clock.set(17 * 3_600)?;
+    until_alarm(&nodes, "backup-none:hub", true).await;
+    let target = nodes.folder().join("backup").display().to_string();
+    nodes.drover(0, &["cluster", "backup", "create", &target, "--unencrypted"]).await?;
+    until_alarm(&nodes, "backup-none:hub", false).await;
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn history_has_an_alarm_before_its_size_limit_deletes_anything() -> Result<()> {
+    let nodes = Nodes::start_with(1, &[ALARMS, ("retention.bytes", "1MiB")]).await?;
+    let (mut truck, body) = (trucks(&nodes, 1).await?, "x".repeat(16 * 1024));
+    for _ in 0..8 {
+        truck[0].send(&body).await?;
+    }
+    until_alarm(&nodes, "history-short:hub", true).await;
+    assert_eq!(nodes.admin(0)?.messages_of("truck-0").await?.len(), 8);
+    Ok(())
+}
+
 #[needs("time")]
 #[tokio::test]
 async fn a_route_has_an_alarm_before_retention_overtakes_it_and_one_after() -> Result<()> {

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use crate::error::Error;
+use crate::features::retention::unsent;
 use crate::hub::cluster::Cluster;
 use crate::raft::timer_coalescing::sleep_aligned;
 use crate::shard::leader::ShardLeader;
@@ -75,8 +76,13 @@ async fn enforce_limits(cluster: &Cluster) {
 
 async fn trim_records(cluster: &Cluster, leader: &ShardLeader) -> Result<(), Error> {
     // One time for all steps: otherwise records would continue to expire, and other shards would wait.
-    let (shards, limits) = (cluster.shard_count()?, cluster.shared.config.audit);
+    let (shards, mut limits) = (cluster.shard_count()?, cluster.shared.config.audit);
     let now = cluster.shared.clock.aged(limits.age_ms_max);
+    if cluster.shared.config.audit_age_waits_for_routes
+        && let Some(at) = leader.read(|_, shard| unsent::in_audit_log(&leader.shared, shard))?
+    {
+        limits.age_ms_max = limits.age_ms_max.max(now.since_ms(at));
+    }
     loop {
         let trim =
             leader.read(|store, shard| audit::plan_trim(store, (shard, shards), limits, now))?;

@@ -1,11 +1,15 @@
-//! The checks of scheduled backups. The nodes make them in the layer above, and report here.
+//! The checks of backups. The nodes make scheduled ones in the layer above, and report here.
 
 use drover_core::alarm::Severity;
 use drover_core::alarm::hub::{Check, Finding, Findings};
+use drover_core::audit::{Category, Filter};
+use drover_core::definitions::Kind;
 use drover_core::documents::iso_time;
-use drover_core::ids::LogTime;
+use drover_core::ids::{LogTime, ShardId};
+use drover_core::readings::rollup::DAY_MS;
 use parking_lot::Mutex;
 
+use crate::features::audit::ReadAudit;
 use crate::features::members::status::ClusterStatus;
 use crate::hub::cluster::Cluster;
 use crate::wire::request::BackupReport;
@@ -20,6 +24,13 @@ const BACKUP_OLD: Check = Check {
     severity: Severity::High,
     advice: "See `drover cluster status`. Until it is solved, use `drover cluster backup create`.",
 };
+const BACKUP_NONE: Check = Check {
+    name: "backup-none",
+    severity: Severity::Medium,
+    advice: "Set backup.url. If the data is disposable, or is saved by other means, set backup.expected = false.",
+};
+/// How long a backup counts that was made without a schedule.
+const UNSCHEDULED_AGE_MS_MAX: u64 = 7 * DAY_MS;
 
 impl Cluster {
     /// Sets this node's report about its schedule, for the status and the alarms.
@@ -68,4 +79,34 @@ pub(super) fn check(status: &ClusterStatus, now: LogTime, findings: &mut Finding
     };
     findings.add(BACKUP_FAILED, "hub", failed);
     findings.add(BACKUP_OLD, "hub", old);
+}
+
+/// A hub that has had a day to get a backup needs one as soon as it has data.
+pub(super) async fn check_any(cluster: &Cluster, status: &ClusterStatus, findings: &mut Findings) {
+    // A cluster gets its first policies when it is founded.
+    let founded = cluster.all_definitions(Kind::Policy).iter().map(|it| it.created).min();
+    let is_due = founded.is_some_and(|at| at.plus_ms(DAY_MS) <= cluster.now());
+    let has_data = status.shards.iter().any(|it| it.occupancy.is_some_and(|it| it.item_bytes > 0));
+    let finding = if !cluster.shared.config.expects_backups || status.backups().is_some() {
+        Finding::Fine
+    } else if is_due && has_data && status.nodes.iter().all(|node| node.reachable) {
+        unscheduled(cluster).await
+    } else {
+        Finding::Unknown
+    };
+    findings.add(BACKUP_NONE, "hub", finding);
+}
+
+/// Only the audit log knows of backups that the command line has made.
+async fn unscheduled(cluster: &Cluster) -> Finding {
+    let filter = Filter {
+        since: cluster.now().minus_ms(UNSCHEDULED_AGE_MS_MAX),
+        categories: vec![Category::Secret],
+        action: "backup.".to_owned(),
+        ..Filter::default()
+    };
+    let read = ReadAudit { filter, before: None, limit: 1, is_first: false };
+    let Ok(page) = cluster.read(ShardId::FIRST, read).await else { return Finding::Unknown };
+    let none = "No backups are scheduled, and none was made in the last week";
+    page.entries.is_empty().then(|| none.to_owned()).into()
 }

@@ -42,6 +42,11 @@ const HISTORY_CAPPED: Check = Check {
     severity: Severity::High,
     advice: "Free space or enlarge the disks, until three times storage.reserve is free.",
 };
+const HISTORY_SHORT: Check = Check {
+    name: "history-short",
+    severity: Severity::High,
+    advice: "Enlarge the disks, or raise retention.disk_percent or retention.bytes. To accept a shorter history, set retention.age below the days that fit: see `drover cluster status`.",
+};
 const ROLLUPS_FULL: Check = Check {
     name: "rollups-full",
     severity: Severity::Medium,
@@ -88,6 +93,7 @@ pub(super) fn check(status: &ClusterStatus, earlier: &ClusterStatus, findings: &
     }
     let capped = "History has no room to grow: new messages displace the oldest ones";
     findings.add(HISTORY_CAPPED, "hub", in_any_shard(status, capped, |it| it.is_capped));
+    findings.add(HISTORY_SHORT, "hub", short(status));
     let full = "Rollups have reached their limit: the largest senders have lost their oldest days";
     findings.add(ROLLUPS_FULL, "hub", in_any_shard(status, full, |it| it.has_lost_rollups));
     findings.add(HISTORY_LOST, "hub", lost(status));
@@ -129,6 +135,19 @@ fn lag(status: &ClusterStatus, earlier: &ClusterStatus, node: NodeId) -> Finding
         }
     }
     finding
+}
+
+/// An import can fill a shard, and is no part of the rate.
+fn short(status: &ClusterStatus) -> Finding {
+    let text = "The size limit deletes history that is younger than retention.age, now or within two weeks";
+    let is_full = |it: Occupancy| {
+        it.pooled_bytes_max.or(it.bytes_max).is_some_and(|max| it.stored_bytes >= max)
+    };
+    if status.will_be_short() {
+        Finding::Problem(text.to_owned())
+    } else {
+        in_any_shard(status, text, is_full)
+    }
 }
 
 fn lost(status: &ClusterStatus) -> Finding {

@@ -13,7 +13,7 @@ use crate::wire::consumer::{ConsumerSummary, Loss};
 const ROUTE_STUCK: Check = Check {
     name: "route-stuck",
     severity: Severity::High,
-    advice: "Repair the receiver or the route. `drover routes list` shows the error. Messages wait until retention deletes them.",
+    advice: "Repair the receiver or the route. `drover routes list` shows the error. Messages wait until the size limit, or a retention.age that you have set, deletes them.",
 };
 const ROUTE_BEHIND: Check = Check {
     name: "route-behind",

@@ -83,6 +83,7 @@ impl Rounds {
         let (status, mut findings) = (cluster.status().await?, Findings::default());
         checks::check(&status, self.earlier.as_ref().unwrap_or(&status), &mut findings);
         backups::check(&status, cluster.now(), &mut findings);
+        backups::check_any(cluster, &status, &mut findings).await;
         certificates::check(cluster, &status, &mut findings);
         orphans::check(cluster, &mut findings);
         readers::check(&status, cluster.now(), &mut findings);

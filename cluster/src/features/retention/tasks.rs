@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::roll_up::RollUp;
+use super::unsent;
 use crate::clock::Clock as _;
 use crate::config::CommandSettings;
 use crate::features::members::status;
@@ -171,6 +172,11 @@ async fn plan(
     };
     shared.occupancy.lock().insert(shard, occupancy);
     let now = shared.clock.retention_time(age_ms_max.unwrap_or(0));
+    if shared.config.age_waits_for_routes
+        && let Some(at) = at_length(|| unsent::in_stream(shared, shard, &stream))?
+    {
+        policy.age_ms_max = age_ms_max.map(|ms| ms.max(now.since_ms(at)));
+    }
     let step = Step { storage, shard, stream, stored_bytes, chunks, now };
     if policy.is_reached_by(stored_bytes) {
         let known = device_shares.take();

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::keys::settings;
-use super::units::{ByteSize, ConfigDuration, Listen, Network};
+use super::units::{Age, ByteSize, ConfigDuration, Listen, Network};
 use crate::credentials::cluster_secret::Secret;
 
 settings! {
@@ -263,8 +263,9 @@ settings! {
     }
 
     retention: Retention {
-        /// How long telemetry and events are kept.
-        age: ConfigDuration = ConfigDuration::days(400),
+        /// How long telemetry and events are kept. `auto`: 400 days, and until enabled routes and contacts have sent
+        /// them. A time such as `400d` deletes them even if they are unsent.
+        age: Age = Age::Auto,
         /// The part of the disk that telemetry and events may take, in percent, 1 to 90. The shards of a node share it
         /// equally. Beyond that the oldest messages are deleted. Devices that fill a shard lose theirs first.
         disk_percent: u32 = 50,
@@ -284,8 +285,9 @@ settings! {
 
     /// The [audit log](../operate/audit.md). The limits of `retention` do not apply to it.
     audit: Audit {
-        /// How long records are kept. The default covers a yearly review.
-        age: ConfigDuration = ConfigDuration::days(400),
+        /// How long records are kept. `auto`: 400 days, which covers a yearly review, and until enabled routes have sent
+        /// them. A time such as `400d` deletes them even if they are unsent.
+        age: Age = Age::Auto,
         /// The size of the whole log, before compression. Each of its eight categories has an equal share, and loses
         /// its own oldest records first. A gigabyte holds about 800,000 records of each. Records of users stay
         /// at least 7 days.
@@ -441,6 +443,9 @@ settings! {
         /// Where this node stores backups: `/folder`, `s3://bucket/folder`, `az://container/folder` or `gs://bucket/folder`.
         /// Nodes with the same target make one backup between them. If empty, this node makes none.
         url: String = String::new(),
+        /// Raise the alarm `backup-none` if the hub has data and no backup. Turn it off on all nodes if the data is
+        /// disposable, or is saved by other means.
+        expected: bool = true,
         /// Time between two backups. 1s to 365d.
         every: ConfigDuration = ConfigDuration::days(1),
         /// Shifts the schedule, which counts from midnight UTC. With `2h`, a daily backup begins at 02:00 UTC.

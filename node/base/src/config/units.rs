@@ -105,6 +105,41 @@ impl fmt::Display for ConfigDuration {
     }
 }
 
+/// How long data is kept: a time, or `"auto"`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Age {
+    /// 400 days, and until enabled routes have sent the data.
+    Auto,
+    /// It may be a legal duty, so it waits for no reader.
+    Fixed(ConfigDuration),
+}
+
+impl Age {
+    pub const fn as_millis(self) -> u64 {
+        match self {
+            Self::Auto => ConfigDuration::days(400).as_millis(),
+            Self::Fixed(age) => age.as_millis(),
+        }
+    }
+}
+
+impl FromStr for Age {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == "auto" { Ok(Self::Auto) } else { text.parse().map(Self::Fixed) }
+    }
+}
+
+impl fmt::Display for Age {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Auto => f.write_str("auto"),
+            Self::Fixed(age) => age.fmt(f),
+        }
+    }
+}
+
 /// The address that a listener binds to, or `"off"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listen {
@@ -209,7 +244,7 @@ macro_rules! written_as_text {
     )*};
 }
 
-written_as_text!(ByteSize, ConfigDuration, Listen, Network);
+written_as_text!(Age, ByteSize, ConfigDuration, Listen, Network);
 
 #[cfg(test)]
 mod tests {
@@ -226,6 +261,14 @@ mod tests {
     fn a_size_that_does_not_fit_or_has_no_digits_is_refused() {
         for text in ["", "KiB", "1.5GiB", "-1", "99999999999TiB", "10 apples"] {
             assert!(text.parse::<ByteSize>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_age_that_is_set_to_the_length_of_the_default_stays_fixed() {
+        let fixed = Age::Fixed(ConfigDuration(Age::Auto.as_millis()));
+        for (text, age) in [("auto", Age::Auto), ("400d", fixed)] {
+            assert_eq!((text.parse(), age.to_string().as_str()), (Ok(age), text));
         }
     }
 

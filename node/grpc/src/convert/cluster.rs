@@ -1,6 +1,6 @@
 //! Converts members, policies and the cluster's status between protobuf and typed values.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use drover_base::credentials::keys::key_text;
 use drover_base::tls;
@@ -22,7 +22,6 @@ use crate::status::Invalid;
 /// With three replicas, any one node can be lost.
 const REPLICATION_FACTOR_DEFAULT: u8 = 3;
 const MEMBERS_MAX: usize = 1_000;
-const DAY_MS: f64 = 86_400_000.0;
 
 pub(crate) fn initialization(request: admin::InitializeRequest) -> Result<Initialization, Invalid> {
     let members = members(request.members)?;
@@ -165,33 +164,16 @@ pub(crate) fn status(status: &ClusterStatus) -> admin::ClusterStatus {
         }),
         upgrade_held: status.meta.levels.is_held,
         replication_factor: status.meta.replication_factor.into(),
-        retention: retention(&status.shards, &status.meta),
+        retention: retention(status),
         splits: status.meta.planned_splits().map(ShardId::number).collect(),
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "the numbers of days are estimates")]
-fn retention(shards: &[ShardStatus], meta: &Meta) -> Option<admin::RetentionStatus> {
-    let all = || shards.iter().filter_map(|shard| shard.occupancy);
-    // The shards of a group fill their room together. They may also keep what would fit if their leader's disk held all shards.
-    let mut pools = BTreeMap::<_, (f64, f64, f64)>::new();
-    for (row, it) in shards.iter().filter_map(|row| Some((row, row.occupancy?))) {
-        let Some(bytes_max) = it.bytes_max else { continue };
-        let pool = if it.pooled_bytes_max.is_some() { row.group } else { row.shard };
-        let (room, per_day, disk) = pools.entry(pool).or_default();
-        *room += bytes_max as f64;
-        *per_day += it.bytes_per_day.unwrap_or(0) as f64;
-        if let Some(leader) = row.leader.filter(|_| it.pooled_bytes_max.is_some()) {
-            *disk = bytes_max as f64 * meta.shards_at(leader) as f64;
-        }
-    }
-    let all_per_day: f64 = pools.values().map(|(_, per_day, _)| per_day).sum();
-    let growing = pools.into_values().filter(|(_, per_day, _)| *per_day > 0.0);
-    let days_that_fit =
-        growing.map(|(room, per_day, disk)| (room / per_day).max(disk / all_per_day));
+fn retention(status: &ClusterStatus) -> Option<admin::RetentionStatus> {
+    let all = || status.shards.iter().filter_map(|shard| shard.occupancy);
     all().next().map(|_| admin::RetentionStatus {
-        days_max: all().filter_map(|shard| shard.age_ms_max).min().map(|ms| ms as f64 / DAY_MS),
-        days_that_fit: days_that_fit.min_by(f64::total_cmp),
+        days_max: status.days_max(),
+        days_that_fit: status.days_that_fit(),
         stored_bytes: all().map(|shard| shard.stored_bytes).sum(),
         bytes_max: all().filter_map(|shard| shard.bytes_max).fold(0, u64::saturating_add),
         rollup_bytes: all().map(|shard| shard.rollup_bytes).sum(),

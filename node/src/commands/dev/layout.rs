@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail};
 use drover_base::clock;
 use drover_base::config::{
-    Config, Listeners, Log, Modbus, Node, Peer, Sources, Storage, Tls, Uploads,
+    Backup, Config, Listeners, Log, Modbus, Node, Peer, Sources, Storage, Tls, Uploads,
 };
 use drover_base::encryption::DEV_FILE;
 use drover_base::tls::KeyPair;
@@ -117,6 +117,7 @@ impl Layout {
                 log: Log { filter: LOG_FILTER.to_owned(), ..Log::default() },
                 limits: limits.clone(),
                 storage: Storage { key_file: folder.join(DEV_FILE), ..Storage::default() },
+                backup: Backup { expected: false, ..Backup::default() },
                 uploads: Uploads { url: files.to_string(), ..Uploads::default() },
                 modbus: Modbus {
                     networks: PRIVATE.iter().filter_map(|it| it.parse().ok()).collect(),
