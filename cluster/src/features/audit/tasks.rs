@@ -78,6 +78,8 @@ async fn trim_records(cluster: &Cluster, leader: &ShardLeader) -> Result<(), Err
     // One time for all steps: otherwise records would continue to expire, and other shards would wait.
     let (shards, mut limits) = (cluster.shard_count()?, cluster.shared.config.audit);
     let now = cluster.shared.clock.aged(limits.age_ms_max);
+    // A restored hub deletes nothing by age at first. The size limit still needs the time, to protect the records of users.
+    limits.age_ms_max += now.since_ms(cluster.shared.clock.retention_time(limits.age_ms_max));
     if cluster.shared.config.audit_age_waits_for_routes
         && let Some(at) = leader.read(|_, shard| unsent::in_audit_log(&leader.shared, shard))?
     {

@@ -31,7 +31,7 @@ const DEVICES_AT_ONCE: usize = 64;
 /// Deletions before this time have expired. A jump of the clock expires none.
 fn horizon(shared: &Shared) -> LogTime {
     let age_ms = shared.config.limits.deleted_age.as_millis() as u64;
-    shared.clock.aged(age_ms).minus_ms(age_ms)
+    shared.clock.retention_time(age_ms).minus_ms(age_ms)
 }
 
 #[derive(Debug)]
