@@ -19,12 +19,14 @@ use drover_core::backoff::Backoff;
 use drover_core::ids::LogTime;
 use drover_grpc::backups as api;
 use drover_proto::admin::{BackupFile, ClusterStatus, CopyGroupResponse, FileData};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
 use metrics::gauge;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
+use crate::journal;
 use crate::metrics::{BACKUP_FAILING, BACKUP_LAST_SUCCESS};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -39,12 +41,18 @@ pub(crate) fn schedule(
 ) -> BoxFuture<'static, ()> {
     let (settings, node, stop) = (config.backup.clone(), config.node.number, stop.clone());
     let report = BackupReport { every_ms: settings.every.as_millis(), ..BackupReport::default() };
-    let schedule = Schedule { cluster: cluster.clone(), settings, node, report };
+    if !settings.url.is_empty() {
+        journal::connect(cluster, &settings);
+    }
+    let (problem, journal_problem) = watch::channel(None);
+    let schedule = Schedule { cluster: cluster.clone(), settings, node, report, journal_problem };
     Box::pin(async move {
         if !schedule.settings.url.is_empty() {
             let actor = Actor::new(ActorKind::Node, "backup-schedule", "", Protocol::Internal);
             let cluster = schedule.cluster.clone();
-            stop.run_until_cancelled(cluster.once_live(acting(actor, schedule.run()))).await;
+            let completing = journal::keep_complete(cluster.clone(), problem);
+            let both = join(acting(actor, schedule.run()), completing);
+            stop.run_until_cancelled(cluster.once_live(both)).await;
         }
     })
 }
@@ -54,6 +62,7 @@ struct Schedule {
     settings: config::Backup,
     node: u32,
     report: BackupReport,
+    journal_problem: watch::Receiver<Option<String>>,
 }
 
 impl Schedule {
@@ -65,6 +74,8 @@ impl Schedule {
             sleep(pause).await;
             let Some(meta) = self.cluster.meta().filter(|it| !it.is_restoring()) else { continue };
             if self.report.problem.is_none() && !self.is_due(self.report.last) {
+                // The journal may have begun to fail.
+                self.publish();
                 continue;
             }
             let problem =
@@ -157,8 +168,9 @@ impl Schedule {
     fn publish(&self) {
         let last = Duration::from_millis(self.report.last.map_or(0, LogTime::get));
         gauge!(BACKUP_LAST_SUCCESS).set(last.as_secs_f64());
-        gauge!(BACKUP_FAILING).set(u8::from(self.report.problem.is_some()));
-        self.cluster.report_backups(self.report.clone());
+        let problem = self.report.problem.clone().or_else(|| self.journal_problem.borrow().clone());
+        gauge!(BACKUP_FAILING).set(u8::from(problem.is_some()));
+        self.cluster.report_backups(BackupReport { problem, ..self.report.clone() });
     }
 }
 

@@ -13,7 +13,8 @@ pub mod formation;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 pub mod join;
-pub mod metrics;
+pub mod journal;
+mod metrics;
 pub mod observability;
 pub mod run;
 mod sockets;

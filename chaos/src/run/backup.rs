@@ -24,10 +24,13 @@ use crate::load::payload::now;
 use crate::nodes::backup::Operator;
 use crate::nodes::{ENCRYPTION_KEY, NodeSetup, Nodes};
 use crate::peers::until_ok;
+use crate::promises::Violation;
 use crate::promises::restored::{self, Restored, Taken};
 
 /// Pause between two backups, because they share the machine with nodes and devices.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Every new hub has it. Its deletion after the faults must reach the journal of revocations.
+const UNUSED_POLICY: &str = "registryRead";
 
 /// The backups of a run. They share one target, so each builds on the earlier ones and on the pruning between them.
 #[derive(Debug)]
@@ -172,9 +175,16 @@ pub(super) async fn restore_scheduled(
     // Its start is by the clock of a node, and its end is unknown.
     let began_ms = (began_ms - begin_ms).saturating_sub(plan.workload.skew_ms);
     let taken = Taken { began_ms, ended_ms: u64::MAX };
+    let revoked = Path::new(UNUSED_POLICY);
+    operator.run(&["policies", "delete"], revoked, &[]).await?.map_err(anyhow::Error::msg)?;
     let fresh = Box::pin(nodes.restored(target, Some(id.as_str()))).await;
     let fresh = fresh.with_context(|| format!("restoring the scheduled backup {id}"))?;
-    compare(&fresh, plan.workload.shards, taken, driven).await
+    let mut found = compare(&fresh, plan.workload.shards, taken, driven).await?;
+    if fresh.operator(0)?.run(&["policies", "get"], revoked, &[]).await?.is_ok() {
+        let seen = "it was deleted after the backup, and the restored hub has it";
+        found.violations.push(Violation::new("restore: nothing is revived", UNUSED_POLICY, seen));
+    }
+    Ok(found)
 }
 
 /// The id and the start of the newest backup that lacks no file and began within these milliseconds since 1970.

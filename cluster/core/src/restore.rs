@@ -106,6 +106,11 @@ impl Jumps {
         self.jump(last.saturating_add(1), floor) - 1
     }
 
+    /// The first number that the last jump has skipped; 0 without a jump.
+    pub fn last_start(&self) -> u64 {
+        self.0.last().map_or(0, |jump| jump.start)
+    }
+
     /// Whether this offset was issued before the last jump.
     pub fn is_before_last(&self, offset: Offset) -> bool {
         self.0.last().is_some_and(|jump| offset.get() < jump.start)

@@ -223,6 +223,7 @@ pub(crate) fn cluster(nodes: u32) -> Meta {
         restore: None,
         etag_base: None,
         copy_of: None,
+        ancestor: None,
         version: 1,
     }
 }

@@ -137,6 +137,7 @@ reads! {
     120 => restores::reads::ListPausedCommands,
     175 => restores::publications::ListUnreceived,
     176 => restores::publications::ListPausedPublications,
+    390 => restores::revocations::reads::ReadRevocations,
     95 => notifications::reads::HandOver,
     80 => audit::reads::ReadAudit,
     81 => audit::reads::ListVersions,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use drover_core::audit::{Actor, ActorKind, Audited, Category, Pending, Record, Repeats};
+use drover_core::audit::{Actor, ActorKind, Aspect, Audited, Category, Pending, Record, Repeats};
 use drover_core::change::Change;
 use drover_core::document::Object;
 use drover_core::documents::{members, text};
@@ -48,6 +48,14 @@ pub fn acting<F: Future>(
 /// [`acting`] for one poll, such as that of a response stream.
 pub fn as_actor<T>(actor: &Arc<Actor>, poll: impl FnOnce() -> T) -> T {
     ACTOR.sync_scope(Arc::clone(actor), poll)
+}
+
+/// Whether the caller waits for the journal of revocations. An import of the registry would wait once for each device.
+pub(super) fn may_revoke(change: &Change) -> bool {
+    let (Change::AuditedDevice(_, _, record) | Change::AuditedStream(_, record)) = change else {
+        return false;
+    };
+    record.actor.kind != ActorKind::Job && Aspect::of(record).is_some()
 }
 
 impl Cluster {

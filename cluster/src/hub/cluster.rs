@@ -364,10 +364,10 @@ impl Cluster {
         guard: Option<Bounds>,
     ) -> BoxFuture<'_, Result<Done, Error>> {
         let is_of_device = matches!(change, Change::Device(..));
-        let change = self.revised(change);
-        let entry =
-            self.audited(change).and_then(|change| self.encode(shard, change, urgency, guard));
-        Box::pin(async move {
+        let change = self.audited(self.revised(change));
+        let may_revoke = change.as_ref().is_ok_and(super::audit::may_revoke);
+        let entry = change.and_then(|change| self.encode(shard, change, urgency, guard));
+        let sent: BoxFuture<'_, Result<Done, Error>> = Box::pin(async move {
             let entry = entry?;
             let _share = self.share_of(&self.back_ends().requests).await?;
             // The messages of a session pass no actor.
@@ -382,6 +382,14 @@ impl Cluster {
             }
             let on_held = is_of_session.then_some::<&(dyn Fn() + Sync)>(&note_held);
             self.shared.router.ask_leader(address(shard), &request, deadline, on_held, here).await
+        });
+        if !may_revoke {
+            return sent;
+        }
+        Box::pin(async move {
+            let done = sent.await?;
+            self.until_in_journal(shard).await;
+            Ok(done)
         })
     }
 

@@ -4,6 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_core::audit::Aspect;
 use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Change, Definition, Guard, Kind, Trust};
 use drover_core::document::Object;
@@ -206,7 +207,12 @@ impl Cluster {
     async fn change_definition(&self, change: Change) -> Result<(), Error> {
         // The leader validates it again. But this node knows the level only of a document that it can parse itself.
         change.validate()?;
-        self.propose_definition(MetaChange::Define(change, Guard::default())).await
+        let may_revoke = Aspect::of_kind(change.kind).is_some();
+        self.propose_definition(MetaChange::Define(change, Guard::default())).await?;
+        if may_revoke {
+            self.until_in_journal(ShardId::FIRST).await;
+        }
+        Ok(())
     }
 
     /// On return this node has applied the change, too.

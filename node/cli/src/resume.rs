@@ -18,6 +18,9 @@ pub(super) struct Resume {
     /// Resume the hub, and do this with the paused commands. Without it, nothing is changed.
     #[arg(long, value_name = "CHOICE")]
     commands: Option<Choice>,
+    /// Resume a restored hub even if it cannot replay the revocations and erasures in backup.url. Repeat them yourself first.
+    #[arg(long, requires = "commands")]
+    without_revocations: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -38,7 +41,8 @@ pub(super) async fn call(
             (PausedCommands::Discard, "Resumed. The paused commands are purged")
         }
     };
-    client.call(ResumeClusterRequest { commands: commands.into() }).await?;
+    let without_revocations = resume.without_revocations;
+    client.call(ResumeClusterRequest { commands: commands.into(), without_revocations }).await?;
     said(out, text)
 }
 

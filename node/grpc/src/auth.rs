@@ -361,6 +361,7 @@ mod tests {
             restore: None,
             etag_base: None,
             copy_of: None,
+            ancestor: None,
             version: 1,
         }
     }

@@ -17,10 +17,11 @@ use drover_proto::admin::restore_shard_request::Part as Restored;
 use drover_proto::admin::{
     BackupFile, BeginRestoreRequest, BeginRestoreResponse, ClusterStatus, CopyFileRequest,
     CopyGroupRequest, CopyGroupResponse, EndRestoreRequest, EndRestoreResponse, FileData,
-    GroupMoment, HoldFilesRequest, HoldFilesResponse, RestoreFileResponse, RestoreShardRequest,
-    RestoreShardResponse,
+    GroupMoment, HoldFilesRequest, HoldFilesResponse, Journal, RestoreFileResponse,
+    RestoreShardRequest, RestoreShardResponse,
 };
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::auth::caller;
@@ -30,6 +31,8 @@ use super::status::{self, Invalid};
 
 /// Begins the name of an artifact, before its SHA-256.
 const FIRMWARE: &str = "firmware/";
+/// The name under which the journal of revocations arrives.
+const JOURNAL: &str = "revocations";
 /// A file of history is gathered in memory. Sealing makes far smaller ones.
 const HISTORY_FILE_BYTES_MAX: usize = 1 << 30;
 
@@ -96,32 +99,41 @@ impl Backups for Service {
         &self,
         request: Request<Streaming<FileData>>,
     ) -> Reply<Self::RestoreFileStream> {
-        self.cluster.restoring().map_err(status::of)?;
-        let stored = stream::once(store(self.cluster.clone(), request.into_inner()));
-        Ok(Response::new(stored.map_ok(|_| RestoreFileResponse {}).boxed()))
+        let (cluster, mut requests) = (self.cluster.clone(), request.into_inner());
+        let stored = async move {
+            let first = requests.message().await?;
+            if let Some(first) = first.as_ref().filter(|first| first.name == JOURNAL) {
+                return receive_journal(&cluster, first.data.clone(), requests).await;
+            }
+            cluster.restoring().map_err(status::of)?;
+            store(cluster, first, requests).await.map(drop)
+        };
+        Ok(Response::new(stream::once(stored).map_ok(|()| RestoreFileResponse {}).boxed()))
     }
 
     async fn repair_file(
         &self,
         request: Request<Streaming<FileData>>,
     ) -> Reply<Self::RepairFileStream> {
-        let cluster = self.cluster.clone();
-        let stored =
-            stream::once(store(cluster.clone(), request.into_inner())).map_ok(move |name| {
-                cluster.record_event(
-                    Category::Administration,
-                    "backup.repair",
-                    &name,
-                    &Object::new(),
-                );
-                RestoreFileResponse {}
-            });
+        let (cluster, mut requests) = (self.cluster.clone(), request.into_inner());
+        let storing = self.cluster.clone();
+        let storing = async move {
+            let first = requests.message().await?;
+            store(storing, first, requests).await
+        };
+        let stored = stream::once(storing).map_ok(move |name| {
+            cluster.record_event(Category::Administration, "backup.repair", &name, &Object::new());
+            RestoreFileResponse {}
+        });
         Ok(Response::new(stored.boxed()))
     }
 
     async fn end_restore(&self, _: Request<EndRestoreRequest>) -> Reply<EndRestoreResponse> {
         self.cluster.end_restore().await.map_err(status::of)?;
-        Ok(Response::new(EndRestoreResponse {}))
+        let replayed = self.replay(self.cluster.take_received_journal()).await;
+        Ok(Response::new(EndRestoreResponse {
+            journal_problem: replayed.err().unwrap_or_default(),
+        }))
     }
 }
 
@@ -206,8 +218,11 @@ pub async fn copy_file(
 }
 
 /// Stores a file of a backup, and returns its name. One that ends early does not have its hash, and is refused.
-async fn store(cluster: Cluster, mut requests: Streaming<FileData>) -> Result<String, Status> {
-    let mut next = requests.message().await?;
+async fn store(
+    cluster: Cluster,
+    mut next: Option<FileData>,
+    mut requests: Streaming<FileData>,
+) -> Result<String, Status> {
     let name = next.as_ref().map(|first| first.name.clone()).unwrap_or_default();
     let (artifact, mut parts, mut whole) = (artifact(&name)?, Vec::new(), Vec::new());
     while let Some(FileData { mut data, .. }) = next {
@@ -229,6 +244,23 @@ async fn store(cluster: Cluster, mut requests: Streaming<FileData>) -> Result<St
         None => cluster.restore_history_file(history_file(&cluster, &name)?, whole.into()).await,
     };
     stored.map(|()| name).map_err(status::of)
+}
+
+async fn receive_journal(
+    cluster: &Cluster,
+    mut whole: Vec<u8>,
+    mut requests: Streaming<FileData>,
+) -> Result<(), Status> {
+    let invalid = || status::of(Invalid::new("data", "it is no journal of revocations"));
+    while let Some(mut next) = requests.message().await? {
+        whole.append(&mut next.data);
+        if whole.len() > HISTORY_FILE_BYTES_MAX {
+            return Err(invalid());
+        }
+    }
+    let Journal { names, contents } = Journal::decode(&whole[..]).map_err(|_| invalid())?;
+    cluster.receive_journal(names.into_iter().zip(contents.into_iter().map(Bytes::from)).collect());
+    Ok(())
 }
 
 fn artifact(name: &str) -> Result<Option<Digest>, Status> {

@@ -189,7 +189,7 @@ fn corrected(outcome: Result<Corrected, Error>) -> Reply<CorrectionResult> {
 }
 
 impl Service {
-    async fn erase_from_gateway(&self, child: &DeviceId) -> Result<u64, Error> {
+    pub(super) async fn erase_from_gateway(&self, child: &DeviceId) -> Result<u64, Error> {
         let Some((gateway, name)) = child.gateway().zip(child.child_name()) else { return Ok(0) };
         let kind = match self.cluster.twin(&gateway).await {
             Err(Error::Refused(Refusal::DeviceNotFound { .. })) => String::new(),

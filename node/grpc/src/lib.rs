@@ -58,6 +58,7 @@ mod queries;
 mod readings;
 mod registrations;
 mod replacement;
+mod replay;
 mod scopes;
 mod sent_readings;
 mod service;

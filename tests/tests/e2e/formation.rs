@@ -282,7 +282,7 @@ async fn a_single_node_that_lost_its_disk_founds_nothing_and_a_backup_restores_i
     node.drover(&format!("cluster backup restore backup --token-file data/admin.token {options}"))
         .await?;
     node.until_ready().await;
-    node.drover("cluster resume --commands send").await?;
+    node.drover("cluster resume --commands send --without-revocations").await?;
     node.serves(&ca).await.map(drop)
 }
 

@@ -96,6 +96,7 @@ mod recover;
 mod replace;
 mod reports;
 mod restored;
+mod revived;
 mod revocation;
 mod rights;
 mod rollups;

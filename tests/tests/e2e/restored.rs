@@ -33,9 +33,9 @@ use crate::users::Terminal;
 /// Each is the source and the name of a route.
 const ROUTES: [&str; 3] = ["telemetry", "alarms", "audit"];
 
-/// Ends the pause, and sends the paused commands.
+/// Ends the pause, and sends the paused commands. Backups by hand have no journal of revocations.
 pub(crate) async fn resume(nodes: &Nodes, node: usize) -> Result<()> {
-    run(nodes, node, "cluster resume --commands send").await.map(drop)
+    run(nodes, node, "cluster resume --commands send --without-revocations").await.map(drop)
 }
 
 /// A twin without the numbers that a restore lets jump.
@@ -301,7 +301,7 @@ async fn a_backup_that_is_restored_twice_keeps_its_state_reuses_no_number_and_ho
 
     let nodes = restored(&original).await?;
     plant.check_paused(&nodes).await?;
-    run(&nodes, 0, "cluster resume --commands discard").await?;
+    run(&nodes, 0, "cluster resume --commands discard --without-revocations").await?;
     let mut pump = plant.check_jump(&nodes, "second").await?;
     pump.subscribe_commands(1).await?;
     nodes.drover(0, &["jobs", "wait", "tag"]).await?;
@@ -399,7 +399,9 @@ async fn publications_of_the_backup_wait_for_a_person_and_its_wills_are_dropped(
         for client in &mut clients {
             assert_eq!(client.ping().await?, 0, "the hub is paused");
         }
-        nodes.drover(0, &["cluster", "resume", "--commands", choice]).await?;
+        nodes
+            .drover(0, &["cluster", "resume", "--commands", choice, "--without-revocations"])
+            .await?;
         for client in &mut clients {
             let earlier = client.receive_until("new").await?;
             assert_eq!(earlier.iter().map(Publish::text).collect::<String>(), expected);
@@ -439,7 +441,9 @@ async fn rules_configurations_and_device_types_send_no_desired_property_during_t
         let held = twin().await;
         assert!(!held.contains("cooling") && !held.contains("pacing"), "{held}");
         assert_eq!(plug.ping().await?, 0, "the hub is paused");
-        nodes.drover(0, &["cluster", "resume", "--commands", choice]).await?;
+        nodes
+            .drover(0, &["cluster", "resume", "--commands", choice, "--without-revocations"])
+            .await?;
         assert_eq!(plug.receive().await?.text(), "on");
         until("the configuration", twin, |it| it.contains("pacing")).await;
         until("the action to end", alarms, |it| it.contains(response)).await;

@@ -4,6 +4,7 @@
 //! Group 0 has an outbox, which is relayed to the first shard.
 
 mod allowance;
+mod aspect;
 mod describe;
 mod log;
 mod page;
@@ -11,6 +12,7 @@ mod record;
 mod tally;
 
 pub use allowance::Allowance;
+pub use aspect::Aspect;
 pub use describe::Audited;
 pub use log::{
     AuditPosition, Entry, Former, Head, Lane, Limits, Pending, VERSIONS_MAX, Version, VersionKey,

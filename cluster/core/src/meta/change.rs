@@ -216,6 +216,7 @@ mod tests {
             restore: None,
             etag_base: None,
             copy_of: None,
+            ancestor: None,
             version: 0,
         }
     }

@@ -50,6 +50,10 @@ pub struct Meta {
     /// Only the first state of a cluster sets it, and a cluster begins at the level of its build.
     #[n(12)]
     pub copy_of: Option<String>,
+    /// The id of the first cluster in a line of restores, which names their journal of revocations. `None`: this one.
+    /// Only the first state of a cluster sets it, too.
+    #[n(13)]
+    pub ancestor: Option<String>,
 }
 
 impl Meta {

@@ -107,7 +107,7 @@ impl Cluster {
         let restoration = Restoration { members, ..restoration };
         if let Some(meta) = self.meta() {
             check_same(&meta, &restoration)?;
-            self.restore_definitions(&restoration.meta).await?;
+            self.restore_definitions(&meta, &restoration.meta).await?;
             return Ok(meta);
         }
         let records = restoration.meta.clone();
@@ -116,17 +116,19 @@ impl Cluster {
             initial::restored(restoration, backed_up, &mut *random)?
         };
         let meta = self.found(meta, Vec::new()).await?;
-        self.restore_definitions(&records).await?;
+        self.restore_definitions(&meta, &records).await?;
         Ok(meta)
     }
 
     /// They keep their etags and times, by which the shards know their cursors, alarms and sessions.
-    async fn restore_definitions(&self, meta: &[Chunk]) -> Result<(), Error> {
-        let of_definitions = keys::definitions();
-        let records = meta.iter().flat_map(|chunk| &chunk.records);
+    async fn restore_definitions(&self, meta: &Meta, chunks: &[Chunk]) -> Result<(), Error> {
+        let (of_definitions, journal) =
+            (keys::definitions(), self.received_definitions(meta).await);
+        let records = chunks.iter().flat_map(|chunk| &chunk.records);
         for (_, value) in records.filter(|(key, _)| of_definitions.contains(key)) {
             let definition = record::decode::<Definition>(value.clone());
             let definition = definition.map_err(|error| not_restored(GroupId::Meta, error))?;
+            let Some(definition) = journal.revise(definition) else { continue };
             if self.definition(definition.kind, &definition.name).is_err() {
                 self.propose_definition(MetaChange::RestoreDefinition(Box::new(definition)))
                     .await?;

@@ -79,6 +79,7 @@ pub(crate) fn meta(
         restore: None,
         etag_base: None,
         copy_of: None,
+        ancestor: None,
         version: 0,
     };
     Ok((meta, policies))
@@ -108,6 +109,7 @@ pub(crate) fn restored(
         membership: backed_up.membership.restored(),
         restoring: Some(backup),
         copy_of: Some(backed_up.cluster_id.clone()),
+        ancestor: Some(backed_up.ancestor.as_ref().unwrap_or(&backed_up.cluster_id).clone()),
         version: 0,
         ..backed_up
     })

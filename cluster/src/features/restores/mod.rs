@@ -3,6 +3,7 @@
 mod api;
 pub(super) mod publications;
 pub(super) mod reads;
+pub mod revocations;
 mod tasks;
 
 pub use api::PausedCommands;

@@ -79,6 +79,7 @@ async fn store(changes: &[MembershipChange]) -> Arc<dyn Storage> {
         restore: None,
         etag_base: None,
         copy_of: None,
+        ancestor: None,
         version: 0,
     };
     let changes = changes.iter().cloned().map(MetaChange::Membership);

@@ -257,6 +257,7 @@ impl Cluster {
             restore: None,
             etag_base: None,
             copy_of: None,
+            ancestor: None,
             version: 0,
         }
     }

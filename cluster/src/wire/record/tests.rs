@@ -107,6 +107,7 @@ pub(crate) fn meta() -> Meta {
         restore: Some(testing::restore(5)),
         etag_base: Some(6),
         copy_of: None,
+        ancestor: None,
         version: 7,
     }
 }

@@ -237,7 +237,9 @@ async fn bring_back(
     if !arguments.accept_loss {
         found.require_whole()?;
     }
+    let keys = KeyFile::read(&key_file.path(connection)).ok();
     let plan = restore::Plan {
+        journal: super::journal::read(&target, keys.as_ref(), found.key.is_none()).await?,
         members: arguments.members.into_iter().map(MemberArgument::member).collect(),
         replicas: arguments.replicas,
     };
@@ -379,6 +381,5 @@ fn restored(manifest: &Manifest, cluster: &str, out: &mut Output<'_>) -> Result<
     }
     out.line(&format!("Cluster {cluster} was restored from backup {backup}, as of {began}"))?;
     show_lacking(manifest, out)?;
-    out.line("Policies, authorities and devices have their former keys")?;
     out.line(crate::resume::PAUSED)
 }

@@ -5,12 +5,14 @@
 //! backups/ID/GROUP/NUMBER      the compressed records of each group
 //! backups/ID/manifest.json     written last, so an unfinished backup has none
 //! files/KEY/NAME.NUMBER        history and firmware, shared by the backups
+//! revocations/HUB/SHARD/PART   the journal of revocations, which the nodes write
 //! locks/OWNER                  exists while a program changes the target
 //! ```
 
 mod command;
 mod create;
 mod files;
+pub mod journal;
 mod key;
 mod lock;
 pub mod manifest;

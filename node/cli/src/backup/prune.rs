@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::try_join_all;
 
 use super::files::{self, FILES};
+use super::journal::{self, JOURNAL};
 use super::lock::Lock;
 use super::manifest::{self, BACKUPS};
 use super::progress::Progress;
@@ -26,6 +27,7 @@ pub async fn prune(lock: &Lock<'_>, keep: u32, progress: &Progress) -> Result<Pr
     let target = lock.target;
     let mut clusters = BTreeMap::<String, (u32, bool)>::new();
     let (mut needed, mut backups) = (BTreeSet::new(), Vec::new());
+    let mut kept_ms = Vec::new();
     for id in manifest::ids(target).await? {
         let manifest = manifest::read(target, &id).await.map_err(|failure| {
             Failure::Failed(format!(
@@ -36,6 +38,7 @@ pub async fn prune(lock: &Lock<'_>, keep: u32, progress: &Progress) -> Result<Pr
         let is_whole = manifest.lacking.is_empty();
         if *count < keep || is_whole && !*has_whole {
             (*count, *has_whole) = (*count + 1, *has_whole || is_whole);
+            kept_ms.push(manifest.began_ms);
             let folder = files::folder(manifest.key.as_deref());
             needed.extend(manifest.files.keys().map(|name| format!("{folder}/{name}")));
         } else {
@@ -47,6 +50,8 @@ pub async fn prune(lock: &Lock<'_>, keep: u32, progress: &Progress) -> Result<Pr
     }
     let mut unused = target.list(FILES).await?;
     unused.retain(|part, _| part.rsplit_once('.').is_some_and(|(file, _)| !needed.contains(file)));
+    let oldest_ms = kept_ms.into_iter().min().unwrap_or(0);
+    unused.extend(journal::outdated(target.list(JOURNAL).await?, oldest_ms));
     let bytes = remove_unfinished(lock, progress).await? + remove(lock, unused, progress).await?;
     target.tidy([BACKUPS, FILES]).await;
     Ok(Pruned { backups, bytes })

@@ -3,22 +3,28 @@
 //! The whole backup is read and checked before anything is made, and each object is checked again when it is sent. If a
 //! restore breaks off, the new cluster serves no clients until the same command is repeated and completes it.
 
+use bytes::Bytes;
 use drover_proto::admin::restore_shard_request::Part;
 use drover_proto::admin::{
-    BeginRestoreRequest, EndRestoreRequest, GroupRecords, Member, RestoreShardRequest,
+    BeginRestoreRequest, EndRestoreRequest, FileData, GroupRecords, Journal, Member,
+    RestoreShardRequest,
 };
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 
 use super::files;
+use super::journal::JOURNAL;
 use super::manifest::{Group, Manifest};
 use super::objects::Reader;
 use super::progress::Progress;
 use super::target::Target;
 use crate::Failure;
 use crate::client::Client;
+use crate::firmware::transfer::PART_BYTES;
+use crate::output::printable;
 
 /// Groups that are restored at the same time. Each keeps an object in memory.
 const TOGETHER: usize = 4;
@@ -30,6 +36,8 @@ pub(super) struct Plan {
     pub(super) members: Vec<Member>,
     /// 0: as in the backup.
     pub(super) replicas: u32,
+    /// The parts of the journal of revocations, by name.
+    pub(super) journal: Vec<(String, Bytes)>,
 }
 
 /// Returns the id of the new cluster.
@@ -50,11 +58,25 @@ pub(super) async fn restore(
         groups: manifest.first_shards(),
         meta: read_all(target, meta, progress).await?,
     };
+    send_journal(client, plan.journal).await?;
     let begun = client.call(request).await?;
     eprintln!("drover: cluster {} is being restored", begun.cluster_id);
     let filled = progress.show(fill(client, target, manifest, progress)).await;
     filled.map_err(|failure| unfinished(&begun.cluster_id, failure))?;
     Ok(begun.cluster_id)
+}
+
+/// It precedes the definitions, so that a revoked policy never works in the new cluster.
+async fn send_journal(client: &Client, parts: Vec<(String, Bytes)>) -> Result<(), Failure> {
+    if parts.is_empty() {
+        return Ok(());
+    }
+    let (names, contents) = parts.into_iter().map(|(name, it)| (name, it.to_vec())).unzip();
+    let whole = Journal { names, contents }.encode_to_vec();
+    let part = |data: &[u8]| FileData { name: JOURNAL.to_owned(), data: data.to_vec() };
+    let requests: Vec<_> = whole.chunks(PART_BYTES).map(part).collect();
+    client.backups().restore_file(stream::iter(requests)).await?.into_inner().message().await?;
+    Ok(())
 }
 
 /// Restores all groups and files, then lets the cluster serve.
@@ -79,7 +101,14 @@ async fn fill(
     });
     sent.buffer_unordered(files::TOGETHER).try_collect::<()>().await?;
     // No deadline: this waits for every shard, and a large cluster has many.
-    client.send(Request::new(EndRestoreRequest {})).await?;
+    let problem = client.send(Request::new(EndRestoreRequest {})).await?.journal_problem;
+    if !problem.is_empty() {
+        eprintln!(
+            "drover: the journal of revocations was not replayed in full: {}. Devices that were erased after the backup, and \
+             credentials that were revoked, may be back",
+            printable(&problem)
+        );
+    }
     Ok(())
 }
 

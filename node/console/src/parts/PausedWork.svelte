@@ -1,7 +1,8 @@
 <!-- What a restored or recovered hub has paused, and the two ways to resume it. -->
 <script lang="ts">
+  import { Code } from '@connectrpc/connect';
   import { PausedCommands } from '../gen/drover/admin/v1/cluster_pb';
-  import { hub, reason } from '../lib/hub.svelte';
+  import { codeOf, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { device } from '../lib/route.svelte';
   import { capital, counted } from '../lib/text';
@@ -34,6 +35,8 @@
   );
   let chosen = $state<PausedCommands>();
   let failure = $state('');
+  let lacksJournal = $state(false);
+  let withoutRevocations = $state(false);
 
   async function act(call: Promise<unknown>, then: () => void) {
     failure = await call.then(() => '', reason);
@@ -42,7 +45,9 @@
 
   function resume(commands: PausedCommands) {
     if (chosen !== commands) return void (chosen = commands);
-    return act(hub.cluster.resumeCluster({ commands }), resumed);
+    const call = hub.cluster.resumeCluster({ commands, withoutRevocations });
+    call.catch((error: unknown) => (lacksJournal ||= codeOf(error) === Code.FailedPrecondition));
+    return act(call, resumed);
   }
 </script>
 
@@ -117,6 +122,12 @@
     </div>
   {/if}
   {#if failure}<p class="note" role="alert">{failure}</p>{/if}
+  {#if lacksJournal}
+    <label class="row">
+      <input type="checkbox" bind:checked={withoutRevocations} />
+      I have repeated the revocations and erasures since the backup
+    </label>
+  {/if}
 </section>
 
 <style>
