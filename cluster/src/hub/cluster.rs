@@ -14,6 +14,7 @@ use drover_core::ids::{DeviceId, GroupId, LogTime, ShardCount, ShardId};
 use drover_core::meta::{Meta, MetaChange, MetaEntry};
 use drover_core::operations::{Answer as _, Operation, ReviseTwin};
 use drover_core::query::AssetUse;
+use drover_core::readings::clock::hull;
 use drover_core::readings::duplicates::Bounds;
 use drover_core::shard_operations::ShardOperation;
 use futures::future::BoxFuture;
@@ -39,6 +40,7 @@ use crate::shard::supervisor::NodeMsg;
 use crate::wire::message::before_results;
 use crate::wire::record;
 use crate::wire::request::{MetaAnswer, Request, Urgency};
+use crate::wire::times;
 
 /// A node is not ready with a replica that is so many entries behind: some seconds of a busy group.
 const UNREADY_LAG: u64 = 5_000;
@@ -423,7 +425,9 @@ impl Cluster {
         let mut bounds = Vec::from_iter(guard);
         for (device, messages) in change.telemetry(shard) {
             let sent = messages.iter().map(|message| before_results(&message.0));
-            bounds.extend(Bounds::of(device, sent, self.now()));
+            let now = self.now();
+            let dated = messages.iter().filter_map(|it| times::dated(&it.0, now)).reduce(hull);
+            bounds.extend(Bounds::with_dated(Bounds::of(device, sent, now), device, dated));
         }
         Ok(Entry { bounds, ..Entry::new(encoded, &change, urgency) })
     }

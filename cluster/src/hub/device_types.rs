@@ -40,8 +40,13 @@ impl Cluster {
     ) -> Result<(), Error> {
         let groups = &self.shared.groups;
         let has_texts = messages.iter().any(|it| groups.may_have_error_text(&it.0));
-        if (groups.has_layouts() || has_texts) && !device.is_client() && !messages.is_empty() {
+        if device.is_client() || messages.is_empty() {
+            return Ok(());
+        }
+        if groups.has_layouts() || has_texts {
             Box::pin(self.add_layout(shard, device, &mut messages, has_texts)).await?;
+        } else if self.has_doubt(&messages) {
+            Box::pin(self.date(shard, device, None, &mut messages)).await;
         }
         Ok(())
     }
@@ -127,9 +132,9 @@ impl Cluster {
             layouts.put(device, known.clone(), version, Instant::now());
             known
         };
-        let Some(found) = known.definition.as_ref().and_then(|it| it.device_type()) else {
-            return Ok(());
-        };
+        let found = known.definition.as_ref().and_then(|it| it.device_type());
+        self.date(shard, device, found, messages).await;
+        let Some(found) = found else { return Ok(()) };
         let (layout, formulas) = (known.layout.as_deref(), found.formulas.as_deref());
         if layout.is_none() && formulas.is_none() && found.ranges.is_none() && !has_texts {
             return Ok(());
@@ -212,7 +217,7 @@ impl Cluster {
     }
 
     /// The value of [`Layout::PROPERTY`] for a type.
-    fn layout(&self, found: &DeviceType) -> Option<String> {
+    pub(super) fn layout(&self, found: &DeviceType) -> Option<String> {
         if !found.has_layout() {
             return None;
         }
@@ -229,7 +234,7 @@ fn add_type(
     now: LogTime,
     room_bytes: &mut usize,
 ) -> usize {
-    if let Some(layout) = layout {
+    if let Some(layout) = layout.filter(|_| content.system_property(Layout::PROPERTY).is_none()) {
         content.system.push((Layout::PROPERTY.to_owned(), Some(layout.to_owned())));
     }
     formulas.map_or(0, |(formulas, tags)| content.add_results(formulas, tags, now, room_bytes))
@@ -238,9 +243,14 @@ fn add_type(
 /// The offsets of a zone for all times that are plausible now. The first holds from 1970 on, so that the text rarely changes and
 /// compresses well.
 fn zone(name: &str, now: LogTime) -> Option<Zone> {
+    zone_since(name, now, now)
+}
+
+/// The same, and for all times since an earlier day.
+pub(super) fn zone_since(name: &str, day: LogTime, now: LogTime) -> Option<Zone> {
     let zone = TimeZone::get(name).ok()?;
     let timestamp = |time: LogTime| Timestamp::from_millisecond(time.get().cast_signed()).ok();
-    let from = timestamp(now.minus_ms(BEHIND_MS_MAX + DAY_MS))?;
+    let from = timestamp(day.min(now.minus_ms(BEHIND_MS_MAX)).minus_ms(DAY_MS))?;
     let until = timestamp(now.plus_ms(DAY_MS))?;
     let changes = zone.following(from).take_while(|change| change.timestamp() <= until);
     let changes = changes.map(|change| (change.timestamp(), change.offset()));

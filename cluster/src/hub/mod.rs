@@ -5,6 +5,7 @@ pub mod audit;
 mod claims;
 pub mod cluster;
 pub mod commands;
+mod dating;
 pub(crate) mod definitions;
 pub mod device_problems;
 mod device_types;

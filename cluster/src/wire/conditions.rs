@@ -5,12 +5,13 @@ use drover_core::message::StoredMessage;
 use drover_core::query::fleet::{AnyCase, Attribute, Row};
 use drover_core::query::routing::{Message, System};
 use drover_core::query::{Datum, Scope};
+use drover_core::readings::clock::BEHIND_MS_MAX;
 use drover_core::readings::error_texts;
 use drover_core::rules::Item;
 
 use super::json::parse_value;
 use super::message::{Content, Property};
-use super::{notifications, publication};
+use super::{notifications, publication, times};
 
 pub(crate) fn utf8_body(content: &Content) -> Option<Value> {
     parse_value(content.json()?).ok()
@@ -23,7 +24,7 @@ pub(crate) enum Body {
     Samples,
 }
 
-/// Shows an item as rules see it. `None`: this build cannot read it.
+/// Shows an item as rules see it. `None`: this build cannot read it, or all its samples are too old for rules.
 ///
 /// Rules read only UTF-8, so that they agree with back-tests, whose columns are made from such bodies.
 pub(crate) fn with_item<T>(
@@ -42,6 +43,12 @@ pub(crate) fn with_item<T>(
     if is_read && (samples.is_empty() || samples.iter().any(|it| it.tags.is_some())) {
         // They come first, so that a good tag of the same time does not meet the former value.
         samples.splice(0..0, content.bad_tags(stored.at, stored.source));
+    }
+    let since = stored.at.minus_ms(BEHIND_MS_MAX);
+    if times::dated(&stored.message.0, stored.at).is_some_and(|times| *times.start() < since) {
+        let sent = content.samples_as_sent(stored.at, stored.source);
+        sent.iter().find(|sample| sample.time >= since)?;
+        samples.retain(|sample| sample.time >= since);
     }
     samples.sort_by_key(|sample| sample.time);
     let whole = (is_read && samples.is_empty()).then(|| utf8_body(&content)).flatten();

@@ -11,7 +11,7 @@ use drover_core::migration::DUPLICATES_PROPERTY;
 use drover_core::query::formula::{Formulas, TagValues};
 use drover_core::readings::layout::Layout;
 use drover_core::readings::samples::{self, Envelope, Sample};
-use drover_core::readings::{computed, corrections, duplicates, ranges};
+use drover_core::readings::{computed, corrections, dating, duplicates, ranges};
 use drover_proto::record;
 use prost::Message as _;
 
@@ -19,6 +19,8 @@ use super::Invalid;
 
 /// A system property of a message whose body is not to be read as readings.
 pub(super) const NO_READINGS: &str = "mqtt-no-readings";
+/// The system property with the time at which a device has made the message.
+pub(crate) const CREATED: &str = "iothub-creation-time-utc";
 
 /// The body and the properties of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -128,10 +130,11 @@ impl Content {
     fn envelope(&self, received: LogTime, source: Source) -> Envelope<'_> {
         Envelope {
             received,
-            created: self.system_property("iothub-creation-time-utc"),
+            created: self.system_property(CREATED),
             component: self.system_property("dt-subject"),
             name_levels: self.system_property(samples::NAME_LEVELS),
             layout: self.system_property(Layout::PROPERTY),
+            dating: self.system_property(dating::PROPERTY),
             is_import: source == Source::Imports,
             divided: self.system_property(computed::PROPERTY).and_then(computed::divided),
         }

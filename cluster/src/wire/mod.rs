@@ -19,6 +19,7 @@ pub mod record;
 pub mod request;
 pub mod selection;
 pub mod subscription;
+pub(crate) mod times;
 pub mod zones;
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ pub(super) fn precise_time_of(value: &Value, unit: Option<Unit>) -> Option<(LogT
 }
 
 #[expect(clippy::cast_sign_loss, reason = "the number is not negative")]
-fn epoch(number: f64, unit: Option<Unit>) -> Option<(LogTime, u16)> {
+pub(super) fn epoch(number: f64, unit: Option<Unit>) -> Option<(LogTime, u16)> {
     let unit = unit.unwrap_or_else(|| Unit::by_magnitude(number));
     // A double may be slightly below the time that it stands for.
     let ms = number * 1e3 / unit.per_second() + 0.000_5;
@@ -89,6 +89,31 @@ pub fn rfc_3339(text: &str) -> Option<LogTime> {
     let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
     let ms = time.unix_timestamp() * 1_000 + i64::from(time.millisecond());
     Some(LogTime::new(ms.try_into().unwrap_or(0)))
+}
+
+/// Adds what RFC 3339 demands to a loose form: the seconds of `14:00`, and the rest of the offsets `+0100` and `+01`.
+pub fn completed(text: &str) -> Option<String> {
+    let (minute, rest) = text.split_at_checked("2026-12-31 23:59".len())?;
+    let (seconds, offset) = rest.split_at(rest.find(['+', '-', 'Z']).unwrap_or(rest.len()));
+    let seconds = Some(seconds.trim_end()).filter(|it| !it.is_empty()).unwrap_or(":00");
+    Some(match offset.split_at_checked(3).filter(|(_, minutes)| !minutes.starts_with(':')) {
+        Some((hours, minutes)) => format!("{minute}{seconds}{hours}:{minutes:0>2}"),
+        None => format!("{minute}{seconds}{offset}"),
+    })
+}
+
+/// The start in UTC of the date that a text begins with.
+pub(super) fn midnight(text: &str) -> Option<LogTime> {
+    rfc_3339(&format!("{}T00:00:00Z", text.get(..DATE_BYTES)?))
+}
+
+/// The shortest period that covers both.
+pub fn hull(
+    one: RangeInclusive<LogTime>,
+    other: RangeInclusive<LogTime>,
+) -> RangeInclusive<LogTime> {
+    let ((first, last), (from, until)) = (one.into_inner(), other.into_inner());
+    first.min(from)..=last.max(until)
 }
 
 /// The offsets from UTC that a time zone has had lately. The core has no database of zones, because replicas must agree.
@@ -177,8 +202,7 @@ fn meaning(word: &str) -> Option<(LogTime, Option<LogTime>)> {
     if word.as_bytes().get(4) != Some(&b'-') {
         return epoch(word.parse().ok()?, None).map(|(time, _)| exact(time));
     }
-    let midnight = || rfc_3339(&format!("{}T00:00:00Z", word.get(..DATE_BYTES)?));
-    rfc_3339(word).map(exact).or_else(|| Some((midnight()?.minus_ms(ZONE_MS_MAX), None)))
+    rfc_3339(word).map(exact).or_else(|| Some((midnight(word)?.minus_ms(ZONE_MS_MAX), None)))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 
 use minicbor::{Decode, Encode};
 
-use super::clock::{AHEAD_MS_MAX, times_in};
+use super::clock::{AHEAD_MS_MAX, hull, times_in};
 use super::import::fingerprint;
 use super::samples::{Sample, TimeSource};
 use super::{named_members, visit_value};
@@ -225,6 +225,17 @@ impl Bounds {
         let may_tie = exact.is_none() || all.windows(2).any(|pair| pair[0] == pair[1]);
         let (first, last) = exact.unwrap_or((LogTime::default(), now.plus_ms(AHEAD_MS_MAX)));
         Some(Self { device: device.clone(), times: first..=last, may_tie, guard: None })
+    }
+
+    /// Widens bounds by the times that the node has [given](super::dating) to samples. Their messages must be parsed.
+    pub fn with_dated(
+        plausible: Option<Self>,
+        device: &DeviceId,
+        dated: Option<RangeInclusive<LogTime>>,
+    ) -> Option<Self> {
+        let Some(dated) = dated else { return plausible };
+        let times = plausible.map(|it| it.times).into_iter().fold(dated, hull);
+        Some(Self { device: device.clone(), times, may_tie: true, guard: None })
     }
 }
 

@@ -2,9 +2,11 @@
 
 pub mod boundaries;
 pub mod clock;
+pub mod clock_watch;
 pub mod computed;
 pub mod consumption;
 pub mod corrections;
+pub mod dating;
 pub mod duplicates;
 pub mod error_texts;
 pub mod import;

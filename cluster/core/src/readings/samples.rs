@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use super::clock::{self, AHEAD_MS_MAX, BEHIND_MS_MAX, Unit};
+use super::dating::Dating;
 use super::layout::{Layout, TimeField};
 use super::tag_list::TagList;
 use super::{NAME_BYTES_MAX, find, is_reading, lenient, number};
@@ -84,6 +85,7 @@ pub enum TimeSource {
     /// The property `iothub-creation-time-utc`.
     #[n(2)]
     CreationTime,
+    /// The arrival, or a time that the hub has derived from it.
     #[n(3)]
     Received,
 }
@@ -111,6 +113,8 @@ pub struct Envelope<'a> {
     pub name_levels: Option<&'a str>,
     /// The system property [`Layout::PROPERTY`].
     pub layout: Option<&'a str>,
+    /// The system property [`dating::PROPERTY`](super::dating::PROPERTY).
+    pub dating: Option<&'a str>,
     /// An import is an array of `{"ts": milliseconds, "values": {…}}`. Its times may have any age.
     pub is_import: bool,
     /// When the node divided the body to run formulas. The division depends on which times are plausible, so readers use this time too.
@@ -145,7 +149,8 @@ type ReadTag = fn(&TagList, &Object) -> Option<(String, Value)>;
 fn read(body: &[u8], envelope: &Envelope<'_>, read_tag: ReadTag) -> Vec<Sample> {
     let layout = envelope.layout.and_then(Layout::decode).unwrap_or_default();
     let at_node = Envelope { received: envelope.divided.unwrap_or(envelope.received), ..*envelope };
-    let mut reader = Reader { envelope: &at_node, layout, read_tag, samples: Vec::new() };
+    let dating = envelope.dating.and_then(Dating::decode);
+    let mut reader = Reader { envelope: &at_node, layout, dating, read_tag, samples: Vec::new() };
     let outer = reader.outer_time();
     let levels: u8 = envelope.name_levels.and_then(|text| text.parse().ok()).unwrap_or(0);
     match lenient::parse(body) {
@@ -161,11 +166,20 @@ fn read(body: &[u8], envelope: &Envelope<'_>, read_tag: ReadTag) -> Vec<Sample> 
     }
     // Storage relies on the bounds around the time of the log, whatever the node has seen.
     for sample in &mut reader.samples {
-        if sample.source == TimeSource::Received || !envelope.is_plausible(sample.time) {
-            sample.time = envelope.received;
-            sample.source = TimeSource::Received;
-            sample.detail = TimeDetail::default();
-        }
+        let is_own = sample.source != TimeSource::Received;
+        sample.time = match reader.dating.as_ref().filter(|it| it.claims.contains(&sample.time)) {
+            Some(dating) if is_own && dating.moves(sample.time) => {
+                let time = dating.time(sample.time, envelope.received);
+                let stated = sample.stated.filter(|stated| *stated >= EARLIEST);
+                sample.stated = earliest(stated, (time < envelope.received).then_some(time));
+                time
+            }
+            Some(_) if is_own => continue,
+            None if is_own && envelope.is_plausible(sample.time) => continue,
+            Some(_) | None => envelope.received,
+        };
+        sample.source = TimeSource::Received;
+        sample.detail = TimeDetail::default();
     }
     reader.samples
 }
@@ -173,7 +187,9 @@ fn read(body: &[u8], envelope: &Envelope<'_>, read_tag: ReadTag) -> Vec<Sample> 
 /// Like [`Sample::stated`], for a message without samples.
 pub fn stated_outside(envelope: &Envelope<'_>) -> Option<LogTime> {
     let layout = envelope.layout.and_then(Layout::decode).unwrap_or_default();
-    Reader { envelope, layout, read_tag: TagList::reading, samples: Vec::new() }.outer_time().stated
+    Reader { envelope, layout, dating: None, read_tag: TagList::reading, samples: Vec::new() }
+        .outer_time()
+        .stated
 }
 
 /// Removes the selected readings of a name, and the samples that have no others. Returns whether there were any.
@@ -234,6 +250,7 @@ enum SampleContext {
 struct Reader<'a> {
     envelope: &'a Envelope<'a>,
     layout: Layout,
+    dating: Option<Dating>,
     read_tag: ReadTag,
     samples: Vec<Sample>,
 }
@@ -258,7 +275,8 @@ impl Reader<'_> {
     }
 
     fn is_trusted(&self, time: LogTime) -> bool {
-        self.layout.time != TimeField::Received && self.envelope.is_plausible(time)
+        let is_dated = || self.dating.as_ref().is_some_and(|it| it.claims.contains(&time));
+        self.layout.time != TimeField::Received && (self.envelope.is_plausible(time) || is_dated())
     }
 
     /// Puts all samples so far under a name.
@@ -418,6 +436,10 @@ impl Reader<'_> {
             })
             .find(|(_, (time, _))| self.is_trusted(*time));
         let timed = match found.map(|(key, time)| (key.cloned(), time)) {
+            // The member stays a reading, because it may be no time at all.
+            Some((_, (time, detail))) if self.dating.as_ref().is_some_and(|it| it.moves(time)) => {
+                Timed { time, source: TimeSource::Body, detail, claimed: Some(time), stated }
+            }
             Some((Some(key), (time, detail))) => {
                 object.remove(&key);
                 Timed { time, source: TimeSource::Body, detail, claimed: Some(time), stated }
@@ -429,8 +451,9 @@ impl Reader<'_> {
                 Timed { time, source: TimeSource::DeviceType, detail, claimed: Some(time), stated }
             }
             None => {
-                let claimed =
-                    first.filter(|_| outer.source == TimeSource::Received).or(outer.claimed);
+                let is_listed = matches!(place, SampleContext::InArray(_));
+                let counts = is_listed || outer.source == TimeSource::Received;
+                let claimed = first.filter(|_| counts).or(outer.claimed);
                 Timed { claimed, stated: earliest(stated, outer.stated), ..outer }
             }
         };
@@ -445,6 +468,10 @@ impl Reader<'_> {
     fn time(&self, value: &Value, place: SampleContext) -> Option<(LogTime, TimeDetail)> {
         let unit =
             if self.envelope.is_import { Some(Unit::Milliseconds) } else { self.layout.unit };
+        let loose = value.as_text().filter(|_| self.envelope.dating.is_some());
+        let completed =
+            loose.filter(|text| is_date(text)).and_then(clock::completed).map(Value::Text);
+        let value = completed.as_ref().unwrap_or(value);
         if let Some((time, microseconds)) = clock::precise_time_of(value, unit) {
             return Some((time, TimeDetail { microseconds, alternative: None }));
         }
@@ -524,9 +551,12 @@ fn time_members(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
 
 /// A number, or a text that begins with a year. `"08:00"` in a schedule is not the time of a sample.
 fn looks_like_time(value: &Value) -> bool {
-    let is_date = |text: &str| text.as_bytes().get(4) == Some(&b'-');
     value.as_text().is_some_and(is_date)
         || !matches!(value, Value::Bool(_)) && number(value).is_some()
+}
+
+fn is_date(text: &str) -> bool {
+    text.as_bytes().get(4) == Some(&b'-')
 }
 
 /// Removes the member at a path, and the objects that this empties. An element of an array stays, so that no other is renamed.

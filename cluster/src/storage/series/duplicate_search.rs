@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use drover_core::change::Message;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
-use drover_core::readings::clock::{AHEAD_MS_MAX, own_times};
+use drover_core::readings::clock::AHEAD_MS_MAX;
 use drover_core::readings::duplicates::{Comparison, Fingerprint};
 use drover_core::readings::rollup::DAY_MS;
 use drover_core::stream::Stream;
@@ -24,8 +24,9 @@ use super::segments::index::{self, Walk};
 use super::stream::{between_truncations, run_messages};
 use crate::storage::keys::RunClass;
 use crate::storage::{Error, Order, Storage};
-use crate::wire::message::{Content, before_results};
+use crate::wire::message::Content;
 use crate::wire::publication;
+use crate::wire::times::own_times;
 
 /// Messages that arrived earlier than this are not searched.
 const AGE_MS_MAX: u64 = 7 * DAY_MS;
@@ -196,7 +197,7 @@ impl Search<'_> {
 
     fn read(&mut self, messages: Vec<StoredMessage>) {
         for stored in messages.into_iter().rev() {
-            let Some(own) = own_times(before_results(&stored.message.0), stored.at) else {
+            let Some(own) = own_times(&stored.message.0, stored.at) else {
                 continue;
             };
             let is_wanted = self.subject.has(stored.generation) && self.wants(&own);

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
-use drover_core::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX, LATE_MS};
+use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
 use drover_proto::record;
 
 use super::runs::{Listing, place};
@@ -149,12 +149,8 @@ impl<'a> Runs<'a> {
         wanted: Wanted<'a>,
     ) -> Result<Self, Error> {
         let (View { stream, sealed }, Wanted { source, times, from, .. }) = (view, &wanted);
-        let start = times.start.minus_ms(AHEAD_MS_MAX);
-        let end = if *source == Source::Imports || !stream.regressions.is_empty() {
-            LogTime::new(u64::MAX)
-        } else {
-            times.end.plus_ms(BEHIND_MS_MAX)
-        };
+        // A sample may arrive any time later.
+        let (start, end) = (times.start.minus_ms(AHEAD_MS_MAX), LogTime::new(u64::MAX));
         let (mut offsets, mut left) = (Range::default(), None);
         if !times.is_empty() {
             let since = earliest_stamp(storage, shard, stream, sealed.until.max(*from))?.max(start);

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS, own_times};
+use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
 use drover_core::stream::Stream;
 use drover_proto::record::{self, HistoryRun};
 use parking_lot::RwLock;
@@ -21,8 +21,8 @@ use super::stream::earliest_stamp;
 use crate::storage::keys::RunClass;
 use crate::storage::scan::for_each;
 use crate::storage::{Error, Order, ScanLimit, Storage, Table, Write, keys};
-use crate::wire::message::before_results;
 use crate::wire::record::{chunk_end, places, source_from_record};
+use crate::wire::times::own_times;
 
 /// A read of a single run decodes its whole record.
 const RECORD_RUNS_MAX: usize = 64;
@@ -84,7 +84,7 @@ fn own_bounds(run: &record::Run, at: LogTime) -> Option<record::Measured> {
         times.map(|ms| (ms, ms)).reduce(hull).unwrap_or((0, at.plus_ms(AHEAD_MS_MAX).get()))
     } else {
         let messages = run.messages.iter().filter(|_| run.source() == record::Source::Telemetry);
-        let bounds = messages.filter_map(|message| own_times(before_results(message), at));
+        let bounds = messages.filter_map(|message| own_times(message, at));
         bounds.map(|it| (it.start().get(), it.end().get())).reduce(hull)?
     };
     Some(record::Measured { earliest_ms, latest_ms })

@@ -15,7 +15,7 @@ use drover_core::message::Source;
 use drover_core::readings::layout::Layout;
 use drover_core::readings::samples::{self, Envelope};
 use drover_core::readings::shortest;
-use drover_core::readings::{computed, ranges};
+use drover_core::readings::{computed, dating, ranges};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
@@ -175,6 +175,7 @@ fn add_message(number: u64, row: &[(String, Field)], batches: &mut Batches) -> R
         component: property("dt-subject"),
         name_levels: property(samples::NAME_LEVELS),
         layout: property(Layout::PROPERTY),
+        dating: property(dating::PROPERTY),
         is_import: source == Some(Source::Imports),
         divided: property(computed::PROPERTY).and_then(computed::divided),
     };

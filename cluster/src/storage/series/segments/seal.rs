@@ -27,6 +27,7 @@ use crate::wire;
 use crate::wire::history::{FileKind, FileName};
 use crate::wire::message::{before_results, samples};
 use crate::wire::record::{chunk_end, source_to_record};
+use crate::wire::times::dated;
 
 /// The runs that [`clean`] deletes in one batch: others must not wait for long.
 const RUNS_AT_ONCE: ScanLimit = ScanLimit::records(256);
@@ -269,7 +270,9 @@ fn arrange(messages: &mut Vec<StoredMessage>, first_at: LogTime) -> usize {
     sort(messages);
     let is_late = |one: &StoredMessage| {
         let is_earlier = || {
-            late_since(before_results(&one.message.0), one.at).is_some_and(|time| time < first_at)
+            let dated = dated(&one.message.0, one.at).map(|times| *times.start());
+            let late = late_since(before_results(&one.message.0), one.at);
+            late.into_iter().chain(dated).any(|time| time < first_at)
         };
         one.source == Source::Imports || one.source == Source::Telemetry && is_earlier()
     };
