@@ -42,7 +42,9 @@ pub fn check(schema: &MessageDescriptor, layout: Layout, mut encoded: &[u8]) -> 
         return Err(format!("the message is not a valid {}", schema.name()));
     }
     let limit = BYTES_MAX >> 20;
-    Err(format!("the decoded message is larger than {limit} MiB: send fewer items at once"))
+    Err(format!(
+        "the decoded message is larger than {limit} MiB: send it in parts, with fewer items"
+    ))
 }
 
 struct Counter {

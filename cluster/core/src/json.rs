@@ -26,6 +26,9 @@ pub const EXPANSION_MAX: usize = 132;
 /// A text of this length is within the budget, whatever it contains.
 pub const ALWAYS_PARSED_BYTES: usize = FOOTPRINT_MAX / EXPANSION_MAX;
 
+/// The advice in each error about the size of a message.
+pub const IN_PARTS: &str = "send it in parts";
+
 // These sizes are constants and not `size_of`, so that all replicas refuse the same texts.
 /// The first allocation of an array.
 const ARRAY_BYTES: usize = 128;
@@ -177,7 +180,7 @@ pub fn check_footprint(footprint: usize, budget: usize) -> Result<(), Invalid> {
     }
     let problem = format!(
         "the JSON would take {} KiB of memory once parsed, and the limit is {} KiB: \
-         send it in parts, or use fewer objects and arrays",
+         {IN_PARTS}, or use fewer objects and arrays",
         footprint.div_ceil(1024),
         budget / 1024
     );

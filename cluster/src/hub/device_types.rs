@@ -145,10 +145,18 @@ impl Cluster {
         if let Some(problem) = formulas.and_then(|(it, tags)| it.mistyped_tag(tags)) {
             note(&problem);
         }
+        let is_alone = messages.len() == 1;
         for message in messages {
             let Ok(mut content) = Content::decode(Message::clone(message)) else { continue };
             if add_type(&mut content, layout, formulas, now, &mut room_bytes) > 0 {
                 note(NO_ROOM);
+                // A device may send the same batch for ever, and cannot tell which of its messages is at fault.
+                if is_alone {
+                    return Err(Error::Invalid {
+                        field: "message".into(),
+                        problem: NO_ROOM.into(),
+                    });
+                }
             }
             if let Some(ranges) = &found.ranges
                 && let Some((violated, problems)) =

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use drover_core::document::Value;
+use drover_core::json::IN_PARTS;
 
 /// About the memory of an object with one member.
 const LEVEL_BYTES: usize = 640;
@@ -20,7 +21,8 @@ pub(crate) fn levels(path: &[String], json: &[u8]) -> Result<u8, String> {
     let name_bytes: usize = path.iter().map(|key| key.len() + LEVEL_BYTES).sum();
     let fits = samples_max.saturating_mul(name_bytes) <= COPIES_BYTES_MAX;
     let levels = u8::try_from(path.len()).ok().filter(|_| fits);
-    levels.ok_or_else(|| "the name in the topic is too long for so many samples".to_owned())
+    levels
+        .ok_or_else(|| format!("the name in the topic is too long for so many samples: {IN_PARTS}"))
 }
 
 pub(crate) fn nested(path: &[String], value: Value) -> Value {

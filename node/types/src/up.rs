@@ -1,12 +1,12 @@
 //! The way up: applies the first fitting `up` row of a type to a publication.
 //!
-//! It never fails. A payload that cannot be decoded is stored as it came, with the error.
+//! It never fails. A payload that cannot be decoded is stored as it came, with the error, unless that advises [`IN_PARTS`].
 
 use bytes::Bytes;
 use drover_cluster::wire::publication::{Meaning, Publication};
 use drover_core::broker::topic::check_topic;
 use drover_core::document::{self, Object, Value};
-use drover_core::json::{parse_value, render_value};
+use drover_core::json::{IN_PARTS, parse_value, render_value};
 use drover_core::query::Datum;
 use drover_core::query::routing::{Condition, Message, System};
 use metrics::counter;
@@ -22,8 +22,10 @@ use crate::template::Captures;
 /// The user property with LoRaWAN's port.
 pub const PORT: &str = "fPort";
 const ERROR_CHARACTERS_MAX: usize = 256;
-/// The largest payload that gives readings. So a payload with its readings is no larger than a packet of MQTT.
-pub(crate) const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
+/// The largest payload, like a packet of MQTT.
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The limit of a payload and of its readings, if a message has both.
+const DECODED_BYTES_MAX: usize = PAYLOAD_BYTES_MAX / 2;
 
 /// What a publication means.
 #[derive(Debug, Clone, Default)]
@@ -129,6 +131,16 @@ impl Decoders {
 
 fn failed(error: &str) -> Up {
     Up { meaning: Meaning { error: Some(shortened(error)), ..Meaning::default() }, ..Up::default() }
+}
+
+/// Checks that a message has room for a payload and its readings.
+pub(crate) fn check_decoded(payload: &[u8], json: &[u8]) -> Result<(), String> {
+    if payload.len().max(json.len()) <= DECODED_BYTES_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "the payload or its readings are larger than {DECODED_BYTES_MAX} bytes: {IN_PARTS}"
+    ))
 }
 
 /// A codec may write anything, and a property must suit every protocol.

@@ -82,7 +82,12 @@ async fn store(
         is_isolated,
         publication,
     );
-    if Box::pin(storing).await? != Verdict::Accepted {
+    let verdict = Box::pin(storing).await?;
+    if verdict == Verdict::TooLarge {
+        let text = "the message is too large for its decoder: send it in parts";
+        return Err(Problem::new(MESSAGE_TOO_LARGE, text));
+    }
+    if verdict != Verdict::Accepted {
         rights.note_denied(&topic);
         return Err(Problem::new(FORBIDDEN, "the device's type does not grant this topic"));
     }

@@ -76,6 +76,7 @@ pub(super) fn publish_of_device(
             Reason::PUBLISH_DENIED
         }
         Verdict::OverQuota => Reason::OVER_QUOTA,
+        Verdict::TooLarge => Reason::IN_PARTS,
     };
     Box::pin(async move {
         Done::Published(verdicts.await.map(|all| all.into_iter().zip(topics).map(reason).collect()))
@@ -131,11 +132,17 @@ impl BackEnd {
                 (first, bytes) = (place, 0);
             }
             let meaning = Meaning { is_denied: reasons[place].is_failure(), ..Meaning::default() };
-            let posts = catalog.posts(self.rights.sender(), false, publication, &meaning);
+            let mut posts = catalog.posts(self.rights.sender(), false, publication, &meaning);
             let mut named = None;
             if let Some(readings) = &readings {
-                named = Box::pin(authenticator.read_named(&catalog, readings, place, publication))
-                    .await?;
+                let read = authenticator.read_named(&catalog, readings, place, publication);
+                match Box::pin(read).await {
+                    Err(error @ Error::Invalid { .. }) => {
+                        reasons[place] = self.too_large(&error);
+                        posts.clear();
+                    }
+                    read => named = read?,
+                }
             }
             bytes += named.as_ref().map_or(0, NamedPart::bytes);
             part.push(Prepared { posts, named });
@@ -144,7 +151,7 @@ impl BackEnd {
         Ok(reasons)
     }
 
-    /// Commits a part of a batch like [`Self::commit`]. The messages beyond the quota are left out, and get that reason.
+    /// Commits a part of a batch like [`Self::commit`]. The messages that are too large or beyond the quota are left out, and get that reason.
     async fn store(
         &self,
         part: &[Prepared],
@@ -165,10 +172,16 @@ impl BackEnd {
                 Err(Error::Refused(Refusal::RetainedQuota { .. })) => {
                     reasons[index] = Reason::OVER_QUOTA;
                 }
+                Err(error @ Error::Invalid { .. }) => reasons[index] = self.too_large(&error),
                 done => done?,
             }
         }
         Ok(())
+    }
+
+    fn too_large(&self, error: &Error) -> Reason {
+        self.rights.note_problem(&format!("a message was refused: {error}"));
+        Reason::IN_PARTS
     }
 
     async fn ask_hub(&self, publication: &Publication, marks: &Marks) -> Result<Outcome, Error> {
@@ -211,22 +224,12 @@ impl BackEnd {
         if part.is_empty() && entries.is_empty() {
             return Ok(());
         }
-        let mut named: Vec<_> = part.iter().filter_map(|it| it.named.clone()).collect();
-        loop {
-            let publish = || {
-                let posts = part.iter().flat_map(|it| &it.posts).cloned().collect();
-                self.session.publish_with_named(posts, entries.clone(), named.clone())
-            };
-            let published = patiently(publish, || true).await;
-            match published {
-                // The telemetry of this one message is too large. The client would repeat the message for ever.
-                Err(error @ Error::Invalid { .. }) if part.len() == 1 && !named.is_empty() => {
-                    self.rights.note_problem(&format!("a message gave no readings: {error}"));
-                    named.clear();
-                }
-                done => return done,
-            }
-        }
+        let publish = || {
+            let posts = part.iter().flat_map(|it| &it.posts).cloned().collect();
+            let named = part.iter().filter_map(|it| it.named.clone()).collect();
+            self.session.publish_with_named(posts, entries.clone(), named)
+        };
+        patiently(publish, || true).await
     }
 }
 

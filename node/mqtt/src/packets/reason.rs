@@ -30,6 +30,8 @@ impl Reason {
     pub const ALIAS_RANGE: Self = Self::new(0x94, "a topic alias is a number from 1 to 16");
     pub const TOO_LARGE: Self = Self::new(0x95, "a packet is longer than allowed");
     pub const OVER_QUOTA: Self = Self::new(0x97, "the client has too many retained messages");
+    pub const IN_PARTS: Self =
+        Self::new(0x83, "the message is too large to give all its readings: send it in parts");
 
     pub const fn new(code: u8, text: &'static str) -> Self {
         Self { code, text: Cow::Borrowed(text) }

@@ -43,6 +43,9 @@ pub async fn ingest(
     let (sender, one) = ((device, &**device_type), std::slice::from_ref(&publication));
     let claimed = claims::look_up(cluster, &catalog, sender, one).await?;
     let (uplink, _memory) = decode(cluster, reader, device, device_type, &publication).await?;
+    if uplink.excess.is_some() {
+        return Ok(Verdict::TooLarge);
+    }
     let mut uplinks = [uplink];
     uplinks[0].claim(&claimed);
     let gateway = (device, Sender::Request(authenticated.credentials), &**device_type);
@@ -66,6 +69,7 @@ pub async fn ingest(
 /// What a device stores of a back end's message whose topic names it. The sender of `publication` is that device.
 ///
 /// This copy is neither delivered nor retained. It creates no children, because the limit of the back end's user counts none.
+/// A message that is [too large](Verdict::TooLarge) is invalid.
 pub async fn read_named(
     cluster: &Cluster,
     catalog: &Catalog,
@@ -76,6 +80,9 @@ pub async fn read_named(
     let reader = Reader { is_named: true, ..Reader::new(catalog, decoders, cluster.now()) };
     let (mut uplink, _memory) =
         decode(cluster, reader, &publication.sender, device_type, publication).await?;
+    if let Some(problem) = uplink.excess.take() {
+        return Err(Error::Invalid { field: "payload".to_owned(), problem });
+    }
     if uplink.children().next().is_some() {
         uplink.refuse("a device that a topic names has no children: give it its own login");
     }

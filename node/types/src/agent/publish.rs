@@ -4,6 +4,7 @@
 //! Messages that name no child cost no read.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -81,6 +82,11 @@ impl Worker {
             )
             .await?;
             uplink.claim(&claimed);
+            if let Some(excess) = &uplink.excess {
+                let (device, problem) =
+                    (self.own.session.device(), format!("a message was refused: {excess}"));
+                self.hub.cluster.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), &problem);
+            }
             bytes += uplink.bytes();
             part.push(uplink);
         }

@@ -20,7 +20,7 @@ use crate::dialects::{Dialect, Outgoing, Part, Radio, values};
 use crate::formats::{Context, Decoders, Format};
 use crate::metrics::{CHILDREN_REFUSED, DECODE_ERRORS};
 use crate::rows::Target;
-use crate::up::{PAYLOAD_BYTES_MAX, PORT, Reply, Up, shortened};
+use crate::up::{PORT, Reply, Up, check_decoded, shortened};
 
 /// What has become of a publication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub enum Verdict {
     Denied,
     /// It is not stored, because the device retains too many messages.
     OverQuota,
+    /// It is not stored, because it is too large to give all its readings.
+    TooLarge,
 }
 
 /// The tags of a twin that decoding needs.
@@ -59,6 +61,8 @@ pub(super) struct Uplink {
     replaces: Option<String>,
     /// See [`Part::is_split`].
     is_split: bool,
+    /// Why it is [too large](Verdict::TooLarge).
+    pub(super) excess: Option<String>,
 }
 
 /// What an uplink says about one device. The fields are those of [`Part`].
@@ -113,15 +117,20 @@ impl<'r> Reader<'r> {
         publication: Publication,
     ) -> Uplink {
         let (meaning, shares, answers) = (Meaning::default(), Vec::new(), Vec::new());
+        let (replaces, is_split, excess) = (None, false, None);
         let mut uplink =
-            Uplink { publication, meaning, shares, answers, replaces: None, is_split: false };
+            Uplink { publication, meaning, shares, answers, replaces, is_split, excess };
         let Publication { sender, topic, payload, .. } = &uplink.publication;
         if !self.is_named && !self.catalog.may_publish(kind, sender, topic) {
             uplink.meaning.is_denied = true;
             return uplink;
         }
         if let Err(invalid) = json::check_body(payload) {
+            let is_read = kind.up.iter().any(|row| row.topic.read(topic).is_some());
             uplink.fail(&invalid.problem);
+            if is_read || dialect.is_some() {
+                uplink.find_excess();
+            }
             return uplink;
         }
         match dialect.as_mut().map_or(Ok(None), |dialect| dialect.hear(topic, payload, self.now)) {
@@ -140,6 +149,7 @@ impl<'r> Reader<'r> {
         }
         uplink.meaning.etags.clone_from(&kind.etags);
         uplink.meaning.child = uplink.only_child();
+        uplink.find_excess();
         uplink
     }
 
@@ -222,7 +232,7 @@ impl Uplink {
 
     /// Adds what the sender itself stores.
     pub(super) fn write(&self, catalog: &Catalog, writes: &mut Writes) {
-        let Self { publication, meaning, shares, .. } = self;
+        let Self { publication, meaning, shares, excess: None, .. } = self else { return };
         let readings = meaning.decoded.as_ref().filter(|_| self.is_split);
         let raw =
             readings.map(|_| Meaning { decoded: None, has_readings: false, ..meaning.clone() });
@@ -260,7 +270,25 @@ impl Uplink {
     }
 
     pub(super) fn verdict(&self) -> Verdict {
-        if self.meaning.is_denied { Verdict::Denied } else { Verdict::Accepted }
+        if self.excess.is_some() {
+            Verdict::TooLarge
+        } else if self.meaning.is_denied {
+            Verdict::Denied
+        } else {
+            Verdict::Accepted
+        }
+    }
+
+    /// Refuses it if its size has cost readings. At QoS 0 nothing is acknowledged, so it is stored with its error.
+    fn find_excess(&mut self) {
+        let of_children = self.shares.iter().filter_map(|share| share.meaning.as_ref());
+        let mut errors = of_children.chain([&self.meaning]).filter_map(|it| it.error.as_ref());
+        let found = errors.find(|it| self.publication.qos > 0 && it.contains(json::IN_PARTS));
+        self.excess = found.cloned();
+        if self.excess.is_some() {
+            self.shares.clear();
+            self.answers.clear();
+        }
     }
 
     /// The child that all shares are about. An erasure finds the message by it, and searches those without one.
@@ -277,11 +305,10 @@ impl Uplink {
         self.is_split |= is_split;
         let render = |json| serde_json::to_vec(&json).expect("memory does not fail");
         let mut readings = readings.map(render).map(Bytes::from);
-        let payload_bytes = self.publication.payload.len();
-        if readings.take_if(|json| json.len().max(payload_bytes) > PAYLOAD_BYTES_MAX).is_some() {
-            self.fail(&format!(
-                "the payload or its readings are larger than {PAYLOAD_BYTES_MAX} bytes"
-            ));
+        let checked = readings.as_deref().map(|it| check_decoded(&self.publication.payload, it));
+        if let Some(Err(excess)) = checked {
+            readings = None;
+            self.fail(&excess);
         }
         if let Some(Err(invalid)) = readings.as_deref().map(json::check_body) {
             readings = None;

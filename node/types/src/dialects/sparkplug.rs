@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_core::device::Channel;
 use drover_core::ids::LogTime;
+use drover_core::json::IN_PARTS;
 use prost::Message;
 use serde_json::json;
 
@@ -260,14 +261,14 @@ impl Reader<'_> {
         self.count += metrics.len();
         if self.count > METRICS_MAX || depth > DEPTH_MAX {
             return Err(format!(
-                "use at most {METRICS_MAX} metrics, and {DEPTH_MAX} nested templates"
+                "use at most {METRICS_MAX} metrics, and {DEPTH_MAX} nested templates: {IN_PARTS}"
             ));
         }
         let is_parent_bad = self.is_bad;
         for bytes in metrics {
             if self.count > METRICS_MAX {
                 return Err(format!(
-                    "use at most {METRICS_MAX} metrics and levels of nested names"
+                    "use at most {METRICS_MAX} metrics and levels of nested names: {IN_PARTS}"
                 ));
             }
             let mut metric = Metric::read(bytes)?;

@@ -6,6 +6,7 @@ use std::io::Read;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use drover_core::json::IN_PARTS;
 use flate2::read::{GzDecoder, ZlibDecoder};
 use prost::Message;
 
@@ -116,7 +117,9 @@ impl Payload {
         };
         read.map_err(|wrong| format!("the payload cannot be inflated: {wrong}"))?;
         if inflated.len() > INFLATED_BYTES_MAX {
-            return Err(format!("the inflated payload is larger than {INFLATED_BYTES_MAX} bytes"));
+            return Err(format!(
+                "the inflated payload is larger than {INFLATED_BYTES_MAX} bytes: {IN_PARTS}"
+            ));
         }
         Self::decode(Bytes::from(inflated)).map_err(malformed)
     }

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime};
-use drover_core::json::{parse_value, render_value};
+use drover_core::json::{IN_PARTS, parse_value, render_value};
 
 use super::format::Format;
-use super::output::{BYTES_MAX, check_result};
+use super::output::BYTES_MAX;
 use super::{cbor, protobuf, senml, text};
 use crate::javascript::{Call, Runner};
-use crate::up::PAYLOAD_BYTES_MAX;
+use crate::up::{PAYLOAD_BYTES_MAX, check_decoded};
 
 /// One for each node. It owns the process that runs JavaScript, which starts on first use.
 #[derive(Debug, Default)]
@@ -60,13 +60,18 @@ impl Decoders {
         Input { topic, payload, port }: Input<'_>,
         Context { device, now, variables }: Context<'_>,
     ) -> Result<Option<Bytes>, String> {
-        let bytes_max = if matches!(format, Format::Json | Format::Text) {
-            PAYLOAD_BYTES_MAX
-        } else {
-            BYTES_MAX
+        // A long text or an image has no readings that could be lost.
+        let is_nested = || matches!(payload.trim_ascii_start().first(), Some(b'{' | b'['));
+        let (bytes_max, advice) = match format {
+            Format::Json => (PAYLOAD_BYTES_MAX, IN_PARTS),
+            Format::Text if is_nested() => (PAYLOAD_BYTES_MAX, IN_PARTS),
+            Format::Text | Format::String => (BYTES_MAX, "it is no reading"),
+            Format::Cbor | Format::Senml | Format::Protobuf(_) | Format::Js(_) => {
+                (BYTES_MAX, IN_PARTS)
+            }
         };
         if payload.len() > bytes_max {
-            return Err(format!("the payload is larger than {bytes_max} bytes"));
+            return Err(format!("the payload is larger than {bytes_max} bytes: {advice}"));
         }
         let json = match format {
             Format::Json => text::json(payload)?,
@@ -110,6 +115,6 @@ impl Decoders {
         if json == *payload {
             return Ok(None);
         }
-        check_result(json.len().max(payload.len())).map(|()| Some(json))
+        check_decoded(payload, &json).map(|()| Some(json))
     }
 }

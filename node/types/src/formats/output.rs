@@ -2,9 +2,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use drover_core::json::IN_PARTS;
 use serde::Serialize;
 
-/// The largest payload that is decoded into other bytes, and the largest result. The message is stored with both.
+/// The largest payload of a format other than JSON, and the largest result.
 pub(super) const BYTES_MAX: usize = 256 * 1024;
 const NESTING_MAX: usize = 32;
 
@@ -50,7 +51,7 @@ impl Output {
 
 pub(crate) fn check_result(bytes: usize) -> Result<(), String> {
     if bytes > BYTES_MAX {
-        return Err(format!("the result is larger than {BYTES_MAX} bytes"));
+        return Err(format!("the result is larger than {BYTES_MAX} bytes: {IN_PARTS}"));
     }
     Ok(())
 }

@@ -186,6 +186,7 @@ mod tests {
         }
         let error = decode(&state, &[0x42, 0].repeat(20_000)).expect_err("its zeros are large");
         assert!(error.contains("larger than"), "{error}");
+        assert!(error.contains(drover_core::json::IN_PARTS), "{error}");
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use drover_cluster::confinement::confine;
+use drover_core::json::IN_PARTS;
 use rquickjs::context::EvalOptions;
 use rquickjs::convert::Coerced;
 use rquickjs::{Context, Ctx, Function, Runtime, Value};
@@ -93,7 +94,7 @@ fn call(source: &str, input: &str) -> (u8, String) {
     let Ok(context) = context else { return out_of_memory() };
     context.with(|context| match run(&context, source, input) {
         Ok(output) if output.len() > OUTPUT_BYTES_MAX => {
-            (OVERRUN, format!("{} KiB of output", OUTPUT_BYTES_MAX >> 10))
+            (OVERRUN, format!("{} KiB of output: {IN_PARTS}", OUTPUT_BYTES_MAX >> 10))
         }
         Ok(output) => (RETURNED, output),
         Err(error) => match describe(&context, &error) {

@@ -1,13 +1,13 @@
 //! Tests that a gateway's JSON counts with the memory that it takes (decision 85).
 
 use anyhow::Result;
-use drover_tests::clients::broker::{self, Client};
+use drover_tests::clients::broker::{self, Client, Publish};
 use drover_tests::https::Https;
 use drover_tests::needs;
 use drover_tests::nodes::Nodes;
 use futures::future::try_join_all;
 
-use super::{last_body, last_error, reported};
+use super::{last_body, reported};
 
 const ATTRIBUTES: &str = "v1/gateway/attributes";
 
@@ -59,9 +59,8 @@ async fn concurrent_posts_of_nested_objects_take_bounded_memory() -> Result<()> 
     assert_eq!(last_body(&admin, "gw~c7").await?.as_array().map(Vec::len), Some(3_300));
 
     let other = broker::create_device(&nodes, "other", "thingsboard").await?;
-    Client::connect(nodes.mqtt(0), &other).await?.publish(ATTRIBUTES, &over_budget).await?;
-    let error = last_error(&admin, "other").await?;
-    assert!(error.contains("of memory once parsed"), "{error}");
+    let mut client = Client::connect(nodes.mqtt(0), &other).await?;
+    assert_eq!(client.send(Publish::new(ATTRIBUTES, &over_budget)).await?, 0x83);
     Ok(())
 }
 
