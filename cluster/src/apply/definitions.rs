@@ -96,6 +96,15 @@ impl Definitions {
             .collect()
     }
 
+    /// The scopes of users, policies and notifications, each once.
+    pub(crate) fn reading_scopes(&self) -> Vec<Scope> {
+        let notifications = self.all_of(Kind::Notification);
+        let named = notifications.iter().filter_map(|it| it.notification()?.scope.as_ref());
+        let mut texts = self.held_scopes();
+        texts.extend(named.map(|scope| scope.text().to_owned()));
+        texts.iter().filter_map(|text| Scope::parse(text).ok()).collect()
+    }
+
     /// The rules that may run, and the orphans: those whose scope no user and no policy has.
     pub(crate) fn rules_and_orphans(&self) -> (Vec<Arc<Definition>>, Vec<Arc<Definition>>) {
         let rules = self.all_of(Kind::Rule);

@@ -91,10 +91,11 @@ impl WorkingSet {
         if let Some(needed) = owner_needed(id, change) {
             owner = self.loaded(&needed)?.records.device.as_ref().cloned().map(Box::new);
         }
-        let mut start_above = HistoryCutoff::default();
+        let (mut start_above, mut retagged_above) = (HistoryCutoff::default(), None);
         for needed in starts_needed(id, change) {
             if let Some(above) = self.loaded(&needed)?.records.device.as_ref() {
                 start_above = start_above.below(above.own_start());
+                retagged_above = above.retagged.max(retagged_above);
             }
         }
         self.fetch(id)?;
@@ -102,7 +103,7 @@ impl WorkingSet {
         let loaded = self.touched.get_mut(id).expect(FETCHED);
         let records = &mut loaded.records;
         records.owner = Lazy::stored(owner);
-        records.start_above = start_above;
+        (records.start_above, records.retagged_above) = (start_above, retagged_above);
         if facts.twin {
             let unstored = loaded.unstored_twin.clone();
             records.twin.load(|| match unstored {

@@ -333,7 +333,8 @@ impl Consumer {
     }
 
     fn records(&self, stored: &StoredMessage) -> Result<Option<Records>, storage::Error> {
-        self.outlet.twins.read(self.leader.storage(), self.leader.shard, &stored.device)
+        let sender = (&stored.device, stored.generation);
+        self.outlet.twins.read_at(self.leader.storage(), self.leader.shard, sender, stored.offset)
     }
 
     /// `records`: those of the message's device, if the condition has read them.

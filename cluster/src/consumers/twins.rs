@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_core::device::Device;
-use drover_core::ids::{DeviceId, ShardId};
+use drover_core::ids::{DeviceId, GenerationId, Offset, ShardId};
 use drover_core::query::fleet::Row;
 use drover_core::twin::Twin;
 use parking_lot::Mutex;
 
-use crate::storage::records::state;
+use crate::storage::records::{deletions, state, tag_history};
 use crate::storage::{Error, Storage, Table, keys};
 use crate::wire::record;
 
@@ -48,6 +48,38 @@ impl Twins {
         // The identity comes first. Otherwise rules could decide on a new device by the twin of a deleted one with its id.
         let Some(identity) = state::device(storage, shard, device)? else { return Ok(None) };
         Ok(self.twin(storage, shard, device)?.map(|twin| Records(identity, twin)))
+    }
+
+    /// The records of an identity with the tags that it had at an offset, even if it is deleted. `None`: the hub knows nothing of it.
+    pub(crate) fn read_at(
+        &self,
+        storage: &dyn Storage,
+        shard: ShardId,
+        (id, generation): (&DeviceId, GenerationId),
+        offset: Offset,
+    ) -> Result<Option<Records>, Error> {
+        // The twin comes first. The identity then tells whether its tags are too new.
+        let twin = self.twin(storage, shard, id)?;
+        let device = state::device(storage, shard, id)?.filter(|it| it.generation == generation);
+        let present = match device.zip(twin) {
+            Some((device, twin)) if device.retagged <= Some(offset) => {
+                return Ok(Some(Records(device, twin)));
+            }
+            present => present,
+        };
+        let history = tag_history::get(storage, shard, id, generation)?;
+        let found = if let Some((device, twin)) = present {
+            Some((device, Arc::unwrap_or_clone(twin)))
+        } else {
+            let mut kept = deletions::of(storage, shard, id)?.into_iter().flatten();
+            let kept = kept.find(|it| it.device.generation == generation);
+            let last = || Some(history.deleted.as_ref()?.records(id, generation));
+            kept.map(|it| (it.device, it.twin.unpack())).or_else(last)
+        };
+        Ok(found.map(|(device, twin)| {
+            let tags = Arc::new(history.at_offset(&twin.tags, offset));
+            Records(device, Arc::new(Twin { tags, ..twin }))
+        }))
     }
 
     pub(crate) fn twin(

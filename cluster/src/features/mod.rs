@@ -109,6 +109,7 @@ reads! {
     21 => campaigns::reads::ListCandidates,
     22 => event_hubs::reads::HoldLease,
     23 => event_hubs::reads::ReleaseLease,
+    340 => event_hubs::reads::GetRecordsAt,
     24 => readings::reads::MeasuredOffsets,
     25 => readings::reads::ReadMeasured,
     320 => readings::reads::GetCorrections [device],

@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     /// Linearizable. Includes commands that have ended, as long as they are remembered. `limit`: 1 to 1000.
-    /// A scope does not get those of another scope's rules, so its page may be empty although others follow.
+    /// A scope does not get those of another scope's rules or of a hidden past, so its page may be empty although others follow.
     pub async fn commands(
         &self,
         device: &DeviceId,
@@ -82,7 +82,10 @@ impl Cluster {
             ListCommands { device: device.clone(), after, limit: check_limit(limit)?, with_bodies };
         let mut page = self.read(self.shard_of(device)?, read).await?;
         if let Some(scope) = self.scope() {
-            page.commands.retain(|(command, _)| !scope.is_foreign_command(command.id.as_str()));
+            let start = self.start_of(device).await?;
+            page.commands.retain(|(command, _)| {
+                command.queued >= start.at && !scope.is_foreign_command(command.id.as_str())
+            });
         }
         Ok(page)
     }

@@ -24,6 +24,7 @@ pub mod session;
 mod shares;
 mod shedding;
 pub mod streams;
+mod tags;
 mod time_zone;
 
 pub use cluster::Cluster;

@@ -79,7 +79,7 @@ async fn a_scope_reads_no_sample_from_before_a_history_cutoff_and_the_operator_r
         format!("[{},{}]", sample(before.minus_ms(1), 4_000), sample(cluster.now().plus_ms(1), 2));
     send(cluster, &truck, &[r#"{"t":1}"#.to_owned(), sample(before.minus_ms(2), 8_000), mixed])
         .await;
-    let mailed = own_messages(&*cluster.shared.storage, shard, &truck).expect("readable");
+    let mailed = own_messages(&*cluster.shared.storage, shard, &truck, Vec::new).expect("readable");
     assert_eq!(mailed.iter().flat_map(samples).count(), 2, "the values of a notification");
 
     for is_sealed in [false, true] {

@@ -219,6 +219,7 @@ pub(super) async fn restore(
         if_desired_version: 0,
         tags: twin.tags,
         desired,
+        since: None,
     };
     let restored = client.twins().replace_twin(client.request(request)).await?;
     twins::show(restored.get_ref(), out)

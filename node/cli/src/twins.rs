@@ -18,7 +18,13 @@ pub(super) enum Command {
     /// Show a twin.
     Get(Identity),
     /// Merge into tags and desired properties; null deletes a member. A connected device is notified.
-    Patch(Change),
+    Patch {
+        #[command(flatten)]
+        change: Change,
+        /// Date the tags back: scopes and consumption count them from this time (2026-11-22T10:00:00Z), or from this long ago (3d).
+        #[arg(long, value_name = "TIME", requires = "tags")]
+        since: Option<String>,
+    },
     /// Replace tags and desired properties. A section that is not given becomes empty.
     Replace(Change),
     /// Restore the tags and desired properties of an earlier time. Shows a preview first.
@@ -66,10 +72,10 @@ pub(super) async fn call(
             let request = GetTwinRequest { device_id: id, module_id: module };
             twins.get_twin(client.request(request)).await?
         }
-        Command::Patch(change) => {
-            twins
-                .patch_twin(client.request(change.checked(client, TwinUpdate::Merge).await?))
-                .await?
+        Command::Patch { change, since } => {
+            let since = super::times::optional(since.as_deref())?;
+            let request = change.checked(client, TwinUpdate::Merge).await?;
+            twins.patch_twin(client.request(UpdateTwinRequest { since, ..request })).await?
         }
         Command::Replace(change) => {
             twins
@@ -127,11 +133,12 @@ impl Change {
             if_desired_version: self.if_desired_version,
             tags: section(self.tags)?,
             desired: section(self.desired)?,
+            since: None,
         })
     }
 }
 
-/// Warns if a scope names a tag that is written or dropped. The tags of a module decide no scope.
+/// Prints a note if a scope names a tag that is written or dropped. The tags of a module decide no scope.
 async fn warn_of_move(client: &Client, request: &UpdateTwinRequest, mode: TwinUpdate) {
     let mut tags = parse_object(request.tags.as_bytes()).unwrap_or_default();
     let get = GetTwinRequest { device_id: request.device_id.clone(), module_id: String::new() };
@@ -146,7 +153,7 @@ async fn warn_of_move(client: &Client, request: &UpdateTwinRequest, mode: TwinUp
     let Ok(hub) = client.call(GetHubRequest {}).await else { return };
     if let Some(tag) = hub.scope_tags.iter().find(|tag| tags.contains_key(tag.as_str())) {
         eprintln!(
-            "warning: a scope names the tag {tag}, and a device that enters a scope brings its whole history. To hide that, run: drover twins set-history-cutoff {}",
+            "note: a scope names the tag {tag}. A new scope does not see the time under another value, but it gets the reported properties. To remove them, run: drover twins set-history-cutoff {}",
             request.device_id
         );
     }

@@ -61,7 +61,12 @@ impl Service {
         {
             caller.require(&[Permission::ServiceConnect])?;
         }
-        let twin = self.cluster.ask(&update.device, update.change).await;
+        let twin = match update.since {
+            Some(since) => {
+                Box::pin(self.cluster.patch_since(&update.device, update.change, since)).await
+            }
+            None => self.cluster.ask(&update.device, update.change).await,
+        };
         let twin = twin.map_err(status::of)?;
         Ok(Response::new(twins::twin(&update.device, &twin)))
     }

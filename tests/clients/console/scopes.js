@@ -20,7 +20,7 @@ module.exports = {
     await access.at('/devices/z-south');
     await access.button('Edit tags').click();
     await access.getByRole('form', { name: 'Tags' }).locator('input').first().fill('site.hall');
-    await access.getByText('brings its whole history').waitFor();
+    await access.getByText('time under another value').waitFor();
     await access.at('/devices/z-south/manage');
     await access.button('Change customer').click();
     await access.getByLabel('Tag that names the customer').fill('site');

@@ -130,6 +130,9 @@ pub struct Alarm {
     /// `Some`: it can be [returned](Self::is_returned). It stands for this many occurrences, itself included.
     #[n(51)]
     pub occurrences: Option<u32>,
+    /// The cause of its raise, if tags have changed between that item and the raise. The device may have come to a scope since.
+    #[n(54)]
+    pub early_cause: Option<Offset>,
 }
 
 /// A raise has acted or holds its targets, and `onClear` has not followed yet.
@@ -405,6 +408,7 @@ impl Alarm {
             all_clears: None,
             pending_clear: None,
             is_former: None,
+            early_cause: None,
             stays_private: None,
             delayed_until: None,
             is_hidden: None,

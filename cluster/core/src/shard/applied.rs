@@ -6,7 +6,7 @@ use crate::deletion::{Deletion, FormerOffsets};
 use crate::device::Device;
 use crate::feedback::Feedback;
 use crate::history_cutoff::HistoryCutoff;
-use crate::ids::DeviceId;
+use crate::ids::{DeviceId, Offset};
 use crate::mailbox::{self, Commands};
 use crate::message::Item;
 use crate::operations::{DeviceChange, Done};
@@ -29,6 +29,8 @@ pub struct Records {
     pub owner: Lazy<Box<Device>>,
     /// The latest start of the identities that [`starts_needed`](crate::module::starts_needed) names.
     pub start_above: HistoryCutoff,
+    /// Their last change of tags.
+    pub retagged_above: Option<Offset>,
     /// The registration, if another hub has the device.
     pub remote: Lazy<Box<Registration>>,
     /// The deleted identities with this id.

@@ -13,7 +13,7 @@ use crate::readings::samples::Sample;
 /// Why the alarms of failed actions end at a history cutoff.
 pub(crate) const CHANGED_CUSTOMER: &str = "the device has changed its customer";
 
-/// The moment before which no scope sees the history of a device. The default hides nothing.
+/// The moment before which a scope does not see the history of a device: a cutoff, or its arrival from another value of a tag. The default hides nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub struct HistoryCutoff {
     /// Earlier items of the stream are hidden.
@@ -108,7 +108,8 @@ impl HistoryCutoff {
 
     /// Whether an alarm has nothing of the hidden past.
     pub fn shows_whole(self, alarm: &Alarm) -> bool {
-        self.hides_nothing() || alarm.raised >= self.at && alarm.is_former.is_none()
+        let is_early = alarm.early_cause.is_some_and(|cause| cause < self.offset);
+        self.hides_nothing() || alarm.raised >= self.at && alarm.is_former.is_none() && !is_early
     }
 
     /// Whether an alarm is shown. One that has lasted beyond the start begins there, and loses all that tells of earlier times.
@@ -124,6 +125,10 @@ impl HistoryCutoff {
         let is_later = |note: &Note| note.at >= from;
         alarm.comments.retain(is_later);
         alarm.acknowledged = alarm.acknowledged.take().filter(is_later);
+        // Only a cutoff has unassigned it. After a plain change of tags, the person may be of the former customer.
+        if alarm.is_former.is_none() {
+            alarm.assignee.clear();
+        }
         // The text has the values that the rule has found.
         alarm.text.clone_from(&alarm.rule);
         (alarm.raised, alarm.late, alarm.notices) = (self.at, None, None);

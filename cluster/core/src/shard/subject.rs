@@ -7,7 +7,7 @@ use crate::device::Device;
 use crate::event::{Event, Happened};
 use crate::feedback::FeedbackLog;
 use crate::history_cutoff::HistoryCutoff;
-use crate::ids::{CommandId, DeviceId, LogTime};
+use crate::ids::{CommandId, DeviceId, LogTime, Offset};
 use crate::mailbox::{Command, Commands, Mailbox, Remark};
 use crate::message::Item;
 use crate::operations::{DeviceChange, Done};
@@ -97,6 +97,11 @@ impl<'a> Subject<'a> {
     /// Where its past begins for scopes. Only an operation with the fact `alarms` or `registers` gets an inherited start.
     pub(crate) fn start(&self) -> HistoryCutoff {
         self.device().map(Device::own_start).unwrap_or_default().below(self.records.start_above)
+    }
+
+    /// Whether its tags have changed after an item. Those of its device and its gateway count as they do for [`Self::start`].
+    pub(crate) fn is_retagged_after(&self, item: Offset) -> bool {
+        self.device().ok().and_then(|it| it.retagged).max(self.records.retagged_above) > Some(item)
     }
 
     /// Stores the device and its twin, or removes both.

@@ -10,7 +10,7 @@ use minicbor::{Decode, Encode};
 
 use crate::reads::{Cost, Page, Read, ReadError, ShardView};
 use crate::storage::at_length;
-use crate::storage::records::state;
+use crate::storage::records::{state, tag_history};
 use crate::storage::series::stream::{self, PageLimit};
 use crate::wire::record;
 
@@ -28,7 +28,8 @@ pub(super) const IDENTITIES_MAX: usize = 128;
 
 fn identity(view: &ShardView<'_>, id: &DeviceId) -> Result<Option<Identity>, ReadError> {
     let Some(device) = state::device(view.store, view.shard, id)? else { return Ok(None) };
-    let start = state::history_cutoff(view.store, view.shard, &device)?;
+    let scopes = || view.shared.groups.definitions().reading_scopes();
+    let start = tag_history::start_for_any(view.store, view.shard, scopes, &device)?;
     Ok(state::twin(view.store, view.shard, id)?.map(|twin| Identity {
         start,
         generation: device.generation,

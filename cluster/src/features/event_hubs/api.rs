@@ -7,6 +7,7 @@ use std::sync::Arc;
 use drover_core::definitions::Kind;
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{Etag, LogTime, Offset, ShardId};
+use drover_core::level::FeatureLevel;
 use drover_core::message::StoredMessage;
 use drover_core::refusal::{Class, Refuse as _};
 use drover_core::restore::Jumps;
@@ -14,6 +15,7 @@ use futures::{StreamExt as _, stream, try_join};
 use parking_lot::Mutex;
 use tokio::task::consume_budget;
 
+use super::reads::GetRecordsAt;
 use super::routing::Routing;
 use crate::consumers::Routed;
 use crate::consumers::twins::{Records, Twins};
@@ -190,16 +192,23 @@ impl BuiltInEndpoint {
         Ok(())
     }
 
-    /// The records of the message's device, at least as new as the message. `None`: the device is deleted.
+    /// The records of the message's device, with the tags that it had then. `None`: the hub knows nothing of it.
     async fn records(&self, stored: &StoredMessage) -> Result<Option<Records>, Error> {
-        let (StoredMessage { shard, device, offset, .. }, cluster) = (stored, &self.cluster);
+        let (StoredMessage { shard, device, generation, offset, .. }, cluster) =
+            (stored, &self.cluster);
         let replica = cluster.shared.router.replica(*shard);
         if replica.is_some_and(|replica| *replica.group.stream_end().borrow() > *offset)
             && let Some(store) = cluster.local_store(*shard)
-            && let Ok(records) = self.twins.read(store, *shard, device)
+            && let Ok(records) = self.twins.read_at(store, *shard, (device, *generation), *offset)
         {
             return Ok(records);
         }
+        if cluster.shared.check_level(FeatureLevel::THIRD).is_ok() {
+            let read = GetRecordsAt(device.clone(), *generation, *offset);
+            let found = cluster.read(*shard, read).await?;
+            return Ok(found.map(|(device, twin)| Records(device, Arc::new(twin))));
+        }
+        // A leader of an earlier build has only the present records.
         match try_join!(cluster.device(device), cluster.twin(device)) {
             Ok((device, twin)) => Ok(Some(Records(device, Arc::new(twin)))),
             Err(Error::Refused(refusal)) if refusal.class() == Class::NotFound => Ok(None),

@@ -3,18 +3,22 @@
 //! The leader also saves the positions that readers report, so that the next leader can warn of retention.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::change::Change;
+use drover_core::device::Device;
 use drover_core::gaps::READERS_MAX;
-use drover_core::ids::{LogTime, Offset};
+use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset};
 use drover_core::shard_operations::SavePosition;
+use drover_core::twin::Twin;
 use minicbor::{Decode, Encode};
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::state::{Claim, Denial, Holder, Leases};
 use crate::clock::Clock as _;
+use crate::consumers::twins::{Records, Twins};
 use crate::reads::gaps::Observed;
 use crate::reads::{Read, ReadError, ShardView};
 use crate::shard::serve::change_own;
@@ -156,4 +160,21 @@ fn plan_saves(
         saves.push(SavePosition { consumer, next: Some(next) });
     }
     Ok(saves)
+}
+
+/// The records of an identity with the tags that it had at an offset, for a node without a replica.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct GetRecordsAt(
+    #[n(0)] pub(super) DeviceId,
+    #[n(1)] pub(super) GenerationId,
+    #[n(2)] pub(super) Offset,
+);
+
+impl Read for GetRecordsAt {
+    type Answer = Option<(Device, Twin)>;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        let found = Twins::default().read_at(view.store, view.shard, (&self.0, self.1), self.2)?;
+        Ok(found.map(|Records(device, twin)| (device, Arc::unwrap_or_clone(twin))))
+    }
 }

@@ -8,7 +8,7 @@ use drover_core::alarm::Alarm;
 use drover_core::alarm::evidence::Values;
 use drover_core::alarm::notices::Details;
 use drover_core::change::Refusal;
-use drover_core::definitions::{self, Definition, DeviceType, Kind};
+use drover_core::definitions::{self, Definition, DeviceType, Kind, Scope};
 use drover_core::document::Value;
 use drover_core::history_cutoff::Visible;
 use drover_core::ids::{DeviceId, ShardId};
@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::streams::retain_samples;
 use crate::shard::leader::ShardLeader;
-use crate::storage::records::state;
+use crate::storage::records::{state, tag_history};
 use crate::storage::series::stream::{self, PageLimit};
 use crate::storage::{self, Storage};
 use crate::wire::json::render_value;
@@ -109,10 +109,12 @@ pub(crate) fn own_messages(
     store: &dyn Storage,
     shard: ShardId,
     id: &DeviceId,
+    scopes: impl FnOnce() -> Vec<Scope>,
 ) -> Result<Vec<StoredMessage>, storage::Error> {
     let mut newest = stream::newest(store, shard, id, MESSAGES)?;
     let Some(device) = state::device(store, shard, id)? else { return Ok(Vec::new()) };
-    let (generation, start) = (device.generation, state::history_cutoff(store, shard, &device)?);
+    let (generation, start) =
+        (device.generation, tag_history::start_for_any(store, shard, scopes, &device)?);
     storage::series::corrections::mark_all(store, shard, &mut newest)?;
     retain_samples(&mut newest, &BTreeMap::from([(id.clone(), Visible { generation, start })]));
     Ok(newest)
@@ -126,7 +128,9 @@ fn last_values(cluster: &Cluster, leader: &ShardLeader, id: &DeviceId, alarm: &A
         return Values::new();
     };
     // A missing file of history must not hold up a page.
-    let newest = leader.read(|store, shard| own_messages(store, shard, id)).unwrap_or_default();
+    let scopes = || cluster.shared.groups.definitions().reading_scopes();
+    let newest =
+        leader.read(|store, shard| own_messages(store, shard, id, scopes)).unwrap_or_default();
     let (wanted, mut found) = (rule.when.reading_names(), BTreeMap::new());
     for stored in newest.iter().filter(|it| it.offset <= alarm.cause && it.at <= alarm.noticed()) {
         for sample in samples(stored).iter().rev() {

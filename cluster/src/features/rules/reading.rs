@@ -25,10 +25,11 @@ use tracing::warn;
 use super::backlog::Telemetry;
 use super::schedule;
 use super::state::{ExcerptRoom, Rules};
+use crate::apply::definitions::Definitions;
 use crate::apply::recent::Recent;
 use crate::apply::stream_tail::StreamTail;
 use crate::consumers::twins::{Records, Twins};
-use crate::storage::records::{rules, state};
+use crate::storage::records::{rules, state, tag_history};
 use crate::storage::series::segments::{self, ReaderClass};
 use crate::storage::series::stream::{self, PageLimit};
 use crate::storage::{Error, Storage, keys};
@@ -56,6 +57,7 @@ pub(super) struct Reading<'s> {
     shard: ShardId,
     engine: Engine,
     twins: Arc<Twins>,
+    definitions: Option<Definitions>,
     recent: &'s Recent,
     /// The values that the rules read of each twin, with [`Recent::twin_version`].
     excerpts: BTreeMap<DeviceId, (u64, Excerpt, OwnedSemaphorePermit)>,
@@ -201,6 +203,7 @@ impl<'s> Reading<'s> {
             shard,
             engine,
             twins: Arc::clone(&rules.twins),
+            definitions: rules.all.clone(),
             recent,
             excerpts: BTreeMap::new(),
             excerpt_room: rules.excerpt_room.clone(),
@@ -526,7 +529,7 @@ impl<'s> Reading<'s> {
         if !self.engine.knows(device) || self.engine.chooses_by(*source) || is_other {
             self.choose(device, *at, *offset)?;
         }
-        if self.engine.chooses_by(*source) && self.engine.has_scopes() && may_move(stored) {
+        if self.engine.chooses_by(*source) && self.engine.needs_starts() && may_move(stored) {
             for below in self.engine.known_below(device) {
                 self.choose(&below, *at, *offset)?;
             }
@@ -651,7 +654,9 @@ impl<'s> Reading<'s> {
         let Self { storage, shard, .. } = *self;
         let found =
             if self.engine.needs_starts() { state::device(storage, shard, id)? } else { None };
-        found.map_or(Ok(HistoryCutoff::default()), |it| state::history_cutoff(storage, shard, &it))
+        let Some(found) = found else { return Ok(HistoryCutoff::default()) };
+        let scopes = || self.definitions.iter().flat_map(Definitions::reading_scopes).collect();
+        tag_history::start_for_any(storage, shard, scopes, &found)
     }
 
     /// The group that holds the alarm which this decision raises.

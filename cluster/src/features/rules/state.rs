@@ -26,6 +26,8 @@ pub(crate) struct Rules {
     pub(super) definitions: Vec<Arc<Definition>>,
     /// The etags of the stored rules and geofences. Binding copies rules, so it is only repeated after a change.
     pub(super) stored: Vec<Etag>,
+    /// All definitions as they are now, for the scopes that can read a shared rule.
+    pub(super) all: Option<Definitions>,
     /// How long the readings of device types hold.
     pub(super) types: Arc<HoldsByType>,
     /// No rule may send commands or change twins.
@@ -97,6 +99,7 @@ impl Rules {
             self.definitions = rules.into_iter().map(|rule| geofences.bind(rule)).collect();
             self.stored = stored;
         }
+        self.all = Some(definitions.clone());
         self.types = Arc::new(HoldsByType::new(&definitions.all_of(Kind::DeviceType)));
         self.is_halted = !definitions.all_of(Kind::Halt).is_empty();
     }

@@ -1,6 +1,7 @@
 //! Deleted devices and routes: lists them, brings them back, and expires them (decision 83).
 
 pub mod api;
+mod former_tags;
 pub(crate) mod reads;
 mod tasks;
 
@@ -9,4 +10,5 @@ use crate::hub::cluster::Cluster;
 pub(super) fn start(cluster: &Cluster) {
     cluster.supervise(tasks::ExpireDevices);
     cluster.supervise(tasks::ExpireRoutes);
+    cluster.supervise(former_tags::ExpireTags);
 }

@@ -8,10 +8,11 @@ use drover_core::deletion::Deletion;
 use drover_core::device::Device;
 use drover_core::document::Object;
 use drover_core::ids::{DeviceId, GenerationId, LogTime};
+use drover_core::tag_history::arrival;
 use minicbor::{Decode, Encode};
 
 use crate::reads::{Page, Read, ReadError, ShardView};
-use crate::storage::records::{deletions, state};
+use crate::storage::records::{deletions, state, tag_history};
 use crate::storage::{Error, at_length};
 
 /// A deleted identity, without its credentials and its twin.
@@ -114,7 +115,7 @@ fn covered(
     let Some(scope) = scope else { return Ok(all) };
     let mut found = Vec::new();
     for deletion in all {
-        if scope.covers(&deletion.device.id, |id| tags(view, &deletion, id))? {
+        if scope.covers(&deletion.device.id, |id| tags(view, scope, &deletion, id))? {
             found.push(deletion);
         }
     }
@@ -122,9 +123,10 @@ fn covered(
 }
 
 /// The tags of a deleted identity, or of the device or gateway that it had. A later owner of that id may be in another scope, and
-/// so may one that has got a history cutoff since.
+/// so may one that has moved or got a history cutoff since.
 fn tags(
     view: &ShardView<'_>,
+    scope: &Scope,
     deletion: &Deletion,
     id: &DeviceId,
 ) -> Result<Option<Arc<Object>>, Error> {
@@ -132,16 +134,21 @@ fn tags(
     if id == own {
         return Ok(Some(deletion.twin.tags()));
     }
-    let counts = |it: &Device| {
-        Some(it.generation) == deletion.owner && it.own_start().offset < deletion.stamp.offset
+    let is_owner = |it: &Device| Some(it.generation) == deletion.owner;
+    let if_unmoved = |owner: &Device, tags: Arc<Object>| -> Result<_, Error> {
+        let own = (tag_history::of(view.store, view.shard, owner)?, tags);
+        let start = owner.own_start().below(arrival(scope, &own, &[]));
+        Ok((start.offset < deletion.stamp.offset).then_some(own.1))
     };
-    let is_owner = |id: &DeviceId| -> Result<bool, Error> {
-        Ok(state::device(view.store, view.shard, id)?.as_ref().is_some_and(counts))
-    };
+    let tags_of = |id: &DeviceId| state::twin(view.store, view.shard, id).map(|it| Some(it?.tags));
     // The module of a child also asks for the gateway, which counts only while that child exists.
-    if is_owner(&if own.is_module() { own.owner() } else { id.clone() })? {
-        return Ok(state::twin(view.store, view.shard, id)?.map(|twin| twin.tags));
+    let owner = if own.is_module() { own.owner() } else { id.clone() };
+    if let Some(present) = state::device(view.store, view.shard, &owner)?.filter(is_owner) {
+        let Some(tags) = tags_of(&owner)? else { return Ok(None) };
+        return if if_unmoved(&present, tags)?.is_some() { tags_of(id) } else { Ok(None) };
     }
     let mut deleted = deletions::of(view.store, view.shard, id)?.into_iter().flatten();
-    Ok(deleted.find(|it| counts(&it.device)).map(|it| it.twin.tags()))
+    deleted
+        .find(|it| is_owner(&it.device))
+        .map_or(Ok(None), |it| if_unmoved(&it.device, it.twin.tags()))
 }

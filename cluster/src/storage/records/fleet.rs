@@ -20,6 +20,7 @@ use drover_core::twin::Twin;
 use tokio::time::Instant;
 
 use super::state::{self, decoded};
+use super::tag_history;
 use crate::storage::keys::RunClass;
 use crate::storage::scan::Cursor;
 use crate::storage::series::runs::{self, SharedTail};
@@ -204,7 +205,7 @@ impl Answer<'_> {
                 return Ok(());
             }
             if let Some(twin) = twin.as_mut().filter(|twin| twin.updates.is_some()) {
-                let start = state::history_cutoff(self.storage, self.shard, &device)?;
+                let start = tag_history::start(self.storage, self.shard, [scope], &device)?;
                 twin.updates.take_if(|updates| !start.show_updates(updates));
             }
         }

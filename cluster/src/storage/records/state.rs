@@ -16,6 +16,7 @@ use drover_core::outages::{GracePeriods, Outages};
 use drover_core::stream::Stream;
 use drover_core::twin::Twin;
 
+use super::tag_history;
 use crate::storage::{Error, Order, Record, ScanLimit, Storage, Table, Write, keys};
 use crate::wire::{self, Invalid};
 
@@ -64,11 +65,11 @@ pub(crate) fn visible(
     let Some(found) = device(storage, shard, id)? else { return Ok(None) };
     Ok(Some(Visible {
         generation: found.generation,
-        start: history_cutoff(storage, shard, &found)?,
+        start: tag_history::start(storage, shard, [scope], &found)?,
     }))
 }
 
-/// Where the past of an identity begins for scopes. A module or a child may have been deleted while the past of its device or its
+/// The history cutoff of an identity. A module or a child may have been deleted while the past of its device or its
 /// gateway was cleaned, so their starts count, too.
 pub(crate) fn history_cutoff(
     storage: &dyn Storage,

@@ -3,13 +3,14 @@
 //! Read a twin before its history. A history that is newer than the twin still gives the right past.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_core::definitions::Scope;
+use drover_core::definitions::{Scope, TagsAbove};
 use drover_core::device::Device;
 use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, GenerationId, ShardId};
-use drover_core::tag_history::{TagHistory, Tagged, arrival};
+use drover_core::tag_history::{Moment, TagHistory, Tagged, arrival};
 
 use super::state::{self, decoded};
 use crate::storage::{Error, Order, ScanLimit, Storage, Table, Write, keys};
@@ -86,38 +87,71 @@ pub(crate) fn write(shard: ShardId, history: &TagHistory) -> Write {
     Write::set(Table::TagHistory, key(shard, &history.device, history.generation), value)
 }
 
-/// Whether a change of tags may have moved an identity between scopes. Its device or its gateway may have been the one to change.
-pub(crate) fn may_have_moved(identity: &Device) -> bool {
-    identity.retagged.is_some() || !Scope::above(&identity.id).is_empty()
-}
-
-/// Where the past of an identity begins for all of these scopes that cover it: at its history cutoff, or at its last arrival in one.
+/// Where the past of an identity begins for scopes that cover it: at its history cutoff, or at its last arrival in one of them.
 pub(crate) fn start<'a>(
     storage: &dyn Storage,
     shard: ShardId,
     scopes: impl IntoIterator<Item = &'a Scope>,
     identity: &Device,
 ) -> Result<HistoryCutoff, Error> {
-    let mut start = state::history_cutoff(storage, shard, identity)?;
-    if !may_have_moved(identity) {
-        return Ok(start);
+    let cutoff = state::history_cutoff(storage, shard, identity)?;
+    let Some((own, gateways)) = deciding(storage, shard, identity)? else { return Ok(cutoff) };
+    let arrivals = scopes.into_iter().map(|scope| arrival(scope, &own, &gateways));
+    Ok(arrivals.fold(cutoff, HistoryCutoff::below))
+}
+
+/// The same for work whose results any scope may read. `scopes` runs only if a tag has changed.
+pub(crate) fn start_for_any(
+    storage: &dyn Storage,
+    shard: ShardId,
+    scopes: impl FnOnce() -> Vec<Scope>,
+    identity: &Device,
+) -> Result<HistoryCutoff, Error> {
+    let cutoff = state::history_cutoff(storage, shard, identity)?;
+    let Some((own, gateways)) = deciding(storage, shard, identity)? else { return Ok(cutoff) };
+    let present = gateways.iter().filter(|(it, _)| it.deleted.is_none());
+    let above: TagsAbove =
+        present.map(|(it, tags)| (it.device.clone(), Arc::clone(tags))).collect();
+    let covering = scopes().into_iter().filter(|it| it.covers_with(&own.0.device, &own.1, &above));
+    Ok(covering.map(|scope| arrival(&scope, &own, &gateways)).fold(cutoff, HistoryCutoff::below))
+}
+
+/// All starts that the past of an identity can have for some scope.
+pub(crate) fn possible_starts(
+    storage: &dyn Storage,
+    shard: ShardId,
+    identity: &Device,
+) -> Result<Vec<HistoryCutoff>, Error> {
+    let mut starts = vec![state::history_cutoff(storage, shard, identity)?];
+    if let Some((own, gateways)) = deciding(storage, shard, identity)? {
+        starts.extend(
+            gateways.iter().chain([&own]).flat_map(|(it, _)| it.moves()).map(Moment::start),
+        );
     }
-    let owner = identity.id.owner();
-    let Some(own) = tagged(storage, shard, &owner)? else { return Ok(start) };
-    let mut gateways = Vec::new();
+    Ok(starts)
+}
+
+/// The arguments of [`arrival`] for an identity, whose device decides if it is a module. `None`: no tag has changed.
+fn deciding(
+    storage: &dyn Storage,
+    shard: ShardId,
+    identity: &Device,
+) -> Result<Option<(Tagged, Vec<Tagged>)>, Error> {
+    let (owner, mut gateways) = (identity.id.owner(), Vec::<Tagged>::new());
     if let Some(gateway) = owner.gateway() {
-        let deleted = of_id(storage, shard, &gateway)?.into_iter();
-        gateways.extend(deleted.filter_map(|it| Some((it.clone(), it.deleted?.tags))));
-        gateways.sort_by_key(|(it, _): &Tagged| it.deleted.as_ref().map(|last| last.at));
-        gateways.extend(tagged(storage, shard, &gateway)?);
-    }
-    for scope in scopes {
-        let arrival = arrival(scope, &own, &gateways);
-        if !arrival.hides_nothing() && state::is_covered(storage, shard, scope, &owner)? {
-            start = start.below(arrival);
+        let all = of_id(storage, shard, &gateway)?;
+        if all.is_empty() && identity.retagged.is_none() && !identity.id.is_module() {
+            return Ok(None);
         }
+        gateways.extend(all.into_iter().filter_map(|it| Some((it.clone(), it.deleted?.tags))));
+        gateways.sort_by_key(|(it, _)| it.deleted.as_ref().map(|last| last.at));
+        gateways.extend(tagged(storage, shard, &gateway)?);
+    } else if identity.retagged.is_none() && !identity.id.is_module() {
+        return Ok(None);
     }
-    Ok(start)
+    let own = tagged(storage, shard, &owner)?;
+    let has_changed = own.iter().chain(&gateways).any(|(it, _)| !it.is_empty());
+    Ok(own.filter(|_| has_changed).map(|own| (own, gateways)))
 }
 
 fn tagged(storage: &dyn Storage, shard: ShardId, id: &DeviceId) -> Result<Option<Tagged>, Error> {

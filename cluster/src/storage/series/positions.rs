@@ -18,7 +18,7 @@ use super::rollups;
 use super::runs::Listing;
 use super::stream::{View, between_truncations, earliest_stamp};
 use crate::storage::keys::RunClass;
-use crate::storage::records::state;
+use crate::storage::records::{state, tag_history};
 use crate::storage::{Error, Order, Storage};
 
 /// Limits of the search in one device's messages that are not sealed.
@@ -57,7 +57,7 @@ pub fn of(
 ) -> Result<Option<Position>, Error> {
     let records = state::device(storage, shard, id)?.zip(state::twin(storage, shard, id)?);
     let Some((device, twin)) = records else { return Ok(None) };
-    let start = scope.map(|_| state::history_cutoff(storage, shard, &device)).transpose()?;
+    let start = scope.map(|it| tag_history::start(storage, shard, [it], &device)).transpose()?;
     let subject =
         Subject::of(storage, shard, &device).since(start.unwrap_or_default()).corrected()?;
     let fix = between_truncations(storage, shard, |view| newest(&subject, view, search))?;

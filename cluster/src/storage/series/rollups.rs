@@ -26,6 +26,7 @@ use super::segments::encoded::Encoded;
 use super::stream::between_truncations;
 use crate::storage::engine::files::{self, Checked, blocks};
 use crate::storage::records::state::{self, decoded};
+use crate::storage::records::tag_history;
 use crate::storage::scan::{for_each, id_in};
 use crate::storage::{Error, Order, ScanLimit, Storage, Table, Write, keys};
 use crate::wire::history::{FileKind, FileName};
@@ -58,12 +59,15 @@ pub(super) fn hidden(generation: GenerationId) -> GenerationId {
     GenerationId::new(!generation.get())
 }
 
-/// The generation under which rollups have a sample, if the past of its device has this start.
-fn generation_under(start: HistoryCutoff, stored: &StoredMessage, sample: &Sample) -> GenerationId {
+/// The generation under which rollups have a sample, if the past of its device can have these starts.
+fn generation_under(
+    starts: &[HistoryCutoff],
+    stored: &StoredMessage,
+    sample: &Sample,
+) -> GenerationId {
     // Scopes read no rollups from before a mark. So a later mark must not change the file, which a replica may make again (H2).
     let is_hidden = sample.postdated_from().is_some()
-        && stored.offset >= start.offset
-        && start.hides(stored, sample);
+        && starts.iter().any(|start| stored.offset >= start.offset && start.hides(stored, sample));
     if is_hidden { hidden(stored.generation) } else { stored.generation }
 }
 
@@ -543,7 +547,7 @@ pub(super) struct Roller<'a> {
     boundaries: RetentionBoundaries,
     device: Option<DeviceId>,
     /// Where the past of that device begins. It is read only for a postdated sample.
-    start: Option<(GenerationId, HistoryCutoff)>,
+    start: Option<(GenerationId, Vec<HistoryCutoff>)>,
     /// Days of that device.
     open: BTreeMap<DayKey, (OpenDay, EarlierNames)>,
     open_bytes: usize,
@@ -627,18 +631,27 @@ impl<'a> Roller<'a> {
         if sample.postdated_from().is_none() {
             return Ok(generation);
         }
-        if self.start.is_none_or(|(known, _)| known != generation) {
+        if self.start.as_ref().is_none_or(|(known, _)| *known != generation) {
             self.start = Some((generation, self.start_of(&stored.device, generation)?));
         }
-        Ok(self.start.map_or(generation, |(_, start)| generation_under(start, stored, sample)))
+        Ok(self
+            .start
+            .as_ref()
+            .map_or(generation, |(_, start)| generation_under(start, stored, sample)))
     }
 
-    fn start_of(&self, id: &DeviceId, generation: GenerationId) -> Result<HistoryCutoff, Error> {
+    fn start_of(
+        &self,
+        id: &DeviceId,
+        generation: GenerationId,
+    ) -> Result<Vec<HistoryCutoff>, Error> {
         match state::device(self.storage, self.shard, id)?.filter(|it| it.generation == generation)
         {
-            Some(device) => state::history_cutoff(self.storage, self.shard, &device),
+            Some(device) => tag_history::possible_starts(self.storage, self.shard, &device),
             // An undelete may bring a mark back.
-            None => Ok(HistoryCutoff { at: LogTime::new(u64::MAX), ..HistoryCutoff::default() }),
+            None => {
+                Ok(vec![HistoryCutoff { at: LogTime::new(u64::MAX), ..HistoryCutoff::default() }])
+            }
         }
     }
 

@@ -135,6 +135,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             notices: notices.map(Box::new),
             pending_clear: shelved_until.map(|_| Box::new(actions::pending_clear(is_active))),
             is_former: None,
+            early_cause: recorded.map(Offset::new),
             stays_private: None,
             delayed_until: None,
             is_hidden: None,

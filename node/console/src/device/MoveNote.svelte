@@ -1,4 +1,4 @@
-<!-- Warns that a change of tags can show the history of a device to another scope. -->
+<!-- Says what another scope sees of a device after a change of its tags. -->
 <script lang="ts">
   import type { Subject } from '../lib/device.svelte';
   import { hub } from '../lib/hub.svelte';
@@ -11,7 +11,7 @@
 
 {#if tag}
   <p class="note" role="status">
-    A scope names the tag <code>{tag}</code>. A device that enters a scope brings its whole history. To hide that, use
-    <b>Change customer</b> on the tab Manage instead.
+    A scope names the tag <code>{tag}</code>. A new scope does not see the time under another value. To remove the
+    reported properties too, use <b>Change customer</b> on the tab Manage instead.
   </p>
 {/if}

@@ -2,7 +2,7 @@
 
 use drover_core::change::TwinUpdate;
 use drover_core::documents::{WriteVersions, metadata};
-use drover_core::ids::{DeviceId, Version};
+use drover_core::ids::{DeviceId, LogTime, Version};
 use drover_core::twin::{Section, Twin};
 use drover_core::{json, operations};
 use drover_proto::admin;
@@ -14,6 +14,7 @@ use crate::status::Invalid;
 pub(crate) struct UpdateTwin {
     pub(crate) device: DeviceId,
     pub(crate) change: operations::UpdateTwin,
+    pub(crate) since: Option<LogTime>,
 }
 
 impl UpdateTwin {
@@ -31,7 +32,8 @@ impl UpdateTwin {
             tags: documents::object("tags", &request.tags)?,
             desired: documents::object("desired", &request.desired)?,
         };
-        Ok(Self { device: super::identity(&request.device_id, &request.module_id)?, change })
+        let since = super::optional_time("since", request.since)?;
+        Ok(Self { device: super::identity(&request.device_id, &request.module_id)?, change, since })
     }
 }
 

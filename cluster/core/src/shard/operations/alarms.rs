@@ -377,6 +377,7 @@ impl Decide {
         let first = if raise.is_at_start.is_some() { start.offset } else { start.offset.next() };
         let mut alarm = Alarm {
             is_former: (!start.hides_nothing() && self.cause < first).then_some(true),
+            early_cause: subject.is_retagged_after(self.cause).then_some(self.cause),
             stays_private: stays_private(raise.is_for_scopes, start),
             is_hidden: raise.is_hidden,
             text: raise.text.clone(),
@@ -428,6 +429,7 @@ impl Decide {
                 response: if found.has_actions { Response::Skipped } else { Response::None },
                 late: Some(Late { noticed: subject.at, is_recorded: true, acted: None }),
                 is_former: (self.cause < start.offset).then_some(true),
+                early_cause: subject.is_retagged_after(self.cause).then_some(self.cause),
                 stays_private: stays_private(found.is_for_scopes, start),
                 ..self.successor(known.as_ref(), found.severity, *raised)
             };

@@ -16,9 +16,11 @@ use minicbor::{Decode, Encode};
 
 pub use self::arrival::{Tagged, arrival};
 use self::leaves::{Path, filled, leaves, tree};
+use crate::device::{Authentication, Device, DeviceSpec, Status};
 use crate::document::{Object, Value, json_size_of};
 use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{DeviceId, GenerationId, LogTime, Offset};
+use crate::twin::Twin;
 
 /// The former values of one tag, and the removed tags of one device.
 const FORMER_MAX: usize = 256;
@@ -109,6 +111,24 @@ impl Moment {
         // The first offset would hide nothing.
         let offset = self.offset.max(Offset::new(1));
         HistoryCutoff { offset, at: self.at, ahead: self.ahead, ..HistoryCutoff::default() }
+    }
+}
+
+impl LastState {
+    /// Records for a condition on the deleted identity. They have its id and its last tags, and no properties.
+    pub fn records(&self, id: &DeviceId, generation: GenerationId) -> (Device, Twin) {
+        let (status, authentication, none) = (Status::Disabled, Authentication::None, Object::new);
+        let spec = DeviceSpec {
+            status,
+            status_reason: None,
+            authentication,
+            tags: none(),
+            desired: none(),
+        };
+        let device = Device::new(id.clone(), generation, &spec, 0, self.at.at);
+        let twin =
+            Twin::new(device.etag, &spec.tags, &spec.desired, self.at.at).expect("it is empty");
+        (device, Twin { tags: Arc::clone(&self.tags), ..twin })
     }
 }
 
@@ -214,13 +234,10 @@ impl TagHistory {
         periods
     }
 
-    /// The moments at which any tag has replaced a value. A scope may begin at each.
+    /// The moments at which a tag has replaced a value, and that of the deletion. A scope may begin at each.
     pub fn moves(&self) -> BTreeSet<Moment> {
-        let lists = self.former.values();
-        lists
-            .flat_map(|list| list.iter().skip_while(|it| it.is_gap()))
-            .map(FormerValue::end)
-            .collect()
+        let former = self.former.values().flat_map(|list| list.iter().skip_while(|it| it.is_gap()));
+        former.map(FormerValue::end).chain(self.deleted.as_ref().map(|last| last.at)).collect()
     }
 
     /// The present tags with the former values that `pick` chooses.

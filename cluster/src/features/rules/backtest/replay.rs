@@ -123,7 +123,7 @@ impl<'a> Replay<'a> {
         let from = self.tester.looks_back_to();
         // Neither deleted messages nor a hidden past are silence.
         let at = from.max(self.kept_from(self.until).await?).max(row.device.status_updated);
-        let at = self.cluster.scope().map_or(at, |_| at.max(row.device.own_start().at));
+        let at = at.max(self.cluster.start_of(&row.device.id).await?.at);
         let Some(mut device) = self.tester.meet(row, at) else {
             self.tester.check()?;
             return Ok(false);
@@ -366,16 +366,17 @@ impl<'a> Replay<'a> {
         loop {
             let mut page =
                 unscoped.read(self.shard, ListDevices { after, limit: DEVICES_AT_ONCE }).await?;
+            let mut covered = BTreeMap::new();
             if let Some(scope) = self.cluster.scope() {
                 let listed = page.items.iter().map(|device| device.id.clone()).collect();
-                let covered = Box::pin(unscoped.covered(scope, listed)).await?;
+                covered = Box::pin(unscoped.visible(scope, listed)).await?;
                 page.items.retain(|device| covered.contains_key(&device.id));
             }
             for device in &page.items {
                 // A device that was disabled could not send.
                 let at = at.max(device.status_updated);
                 // A hidden past is no silence.
-                let at = self.cluster.scope().map_or(at, |_| at.max(device.own_start().at));
+                let at = covered.get(&device.id).map_or(at, |it| at.max(it.start.at));
                 self.meet(&device.id, at).await?;
                 for module in &device.modules {
                     let id = device.id.module(module);

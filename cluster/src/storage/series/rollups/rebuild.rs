@@ -63,7 +63,7 @@ impl Roller<'_> {
                             return;
                         };
                         let place =
-                            (day_of(sample.time), generation_under(start, stored, sample).get());
+                            (day_of(sample.time), generation_under(&start, stored, sample).get());
                         found.entry(place).or_default().add(sample.time, value);
                     });
                 }
