@@ -48,7 +48,7 @@ impl LeaderTask for EndJobs {
 
 /// Looks at each job once.
 async fn look(cluster: &Cluster) {
-    let (now, aged) = (cluster.now(), cluster.shared.clock.retention_time(KEPT_MS));
+    let (now, aged) = (cluster.now(), cluster.shared.clock.aged(KEPT_MS));
     for definition in cluster.shared.groups.definitions().all_of(Kind::Job) {
         let result = match definition.job() {
             Some(job) if job.is_due(now) => end(cluster, &definition.name, job).await,
