@@ -10,6 +10,7 @@ mod check;
 mod drain;
 mod node;
 mod open_files;
+mod restart;
 mod sql;
 mod threads;
 
@@ -146,6 +147,9 @@ pub async fn until(
     }
     info!("stopping");
     node.stop(config.stop.deadline.as_duration()).await;
+    if matches!(ended, Err(Error::Repairable(_))) && !stop.is_cancelled() {
+        restart::now();
+    }
     ended
 }
 

@@ -1,18 +1,13 @@
 //! `drover node`: runs one node of a cluster until it is told to stop.
 
-use std::io;
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::Command;
 
 use clap::Args;
 use drover_base::config::{Config, LogFormat, Sources};
 use drover_cli::{Failure, files};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
-use crate::error::Error;
 use crate::join::ask;
 use crate::join::identity::Identity;
 use crate::{formation, observability, run, store};
@@ -118,22 +113,8 @@ pub(super) fn call(arguments: &Arguments) -> Result<(), Failure> {
         } else {
             member(config, token, arguments.number, &stop).await?
         };
-        let ended = run::until(config, stop.clone(), &reload).await;
-        if matches!(ended, Err(Error::Repairable(_))) && !stop.is_cancelled() {
-            warn!("restarting to repair the store");
-            let error = restart();
-            warn!(%error, "the node cannot restart itself");
-        }
-        Ok(ended?)
+        Ok(run::until(config, stop, &reload).await?)
     })
-}
-
-/// Replaces this process with a new start, because a single node may have no supervisor.
-fn restart() -> io::Error {
-    match std::env::current_exe() {
-        Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).exec(),
-        Err(error) => error,
-    }
 }
 
 pub(super) fn token(given: &str) -> Result<String, Failure> {
