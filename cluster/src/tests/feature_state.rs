@@ -102,6 +102,7 @@ pub(super) async fn restored_from(
     }
     let restoration = Restoration {
         backup: "b".to_owned(),
+        without_revocations: false,
         members: members.into_iter().collect(),
         groups: groups.iter().copied().map(ShardId::number).collect(),
         replication_factor: None,

@@ -120,6 +120,7 @@ async fn the_backup_of_a_later_feature_level_is_refused() {
     let records = vec![(keys::meta().into(), record::encode(&meta))];
     let restoration = Restoration {
         backup: "later".to_owned(),
+        without_revocations: false,
         members: meta.members.into_iter().collect(),
         groups: vec![0],
         replication_factor: None,

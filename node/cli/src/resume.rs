@@ -18,7 +18,7 @@ pub(super) struct Resume {
     /// Resume the hub, and do this with the paused commands. Without it, nothing is changed.
     #[arg(long, value_name = "CHOICE")]
     commands: Option<Choice>,
-    /// Resume a restored hub even if it cannot replay the revocations and erasures in backup.url. Repeat them yourself first.
+    /// Resume a restored hub without replaying the revocations and erasures in backup.url. Repeat them yourself first.
     #[arg(long, requires = "commands")]
     without_revocations: bool,
 }

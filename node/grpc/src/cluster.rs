@@ -92,8 +92,9 @@ impl ClusterMethods for Service {
         request: Request<admin::ResumeClusterRequest>,
     ) -> Reply<admin::ResumeClusterResponse> {
         let commands = restores::choice(request.get_ref().commands()).map_err(status::of)?;
-        if matches!(self.cluster.check_live(), Err(drover_cluster::Error::Inert)) {
-            self.replay_stored(request.get_ref().without_revocations).await?;
+        let is_restored = matches!(self.cluster.check_live(), Err(drover_cluster::Error::Inert));
+        if is_restored && !request.get_ref().without_revocations {
+            self.replay_stored().await?;
         }
         self.cluster.resume(commands).await.map_err(status::of)?;
         Ok(Response::new(admin::ResumeClusterResponse {}))

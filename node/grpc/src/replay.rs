@@ -42,12 +42,12 @@ impl Service {
     }
 
     /// Replays the journal in `backup.url`, to which the original hub may have added since the restore.
-    pub(super) async fn replay_stored(&self, may_fail: bool) -> Result<(), Status> {
+    pub(super) async fn replay_stored(&self) -> Result<(), Status> {
         let replayed = match self.cluster.stored_journal().await {
             Ok(parts) => self.replay(parts).await,
             Err(problem) => Err(problem),
         };
-        let Some(problem) = replayed.err().filter(|_| !may_fail) else { return Ok(()) };
+        let Err(problem) = replayed else { return Ok(()) };
         let text = format!(
             "the journal of revocations cannot be replayed: {problem}. Devices that were erased after the backup, and credentials \
              that were revoked, may be back. Give this hub the backup.url and backup.key_file of the original. Or repeat those \

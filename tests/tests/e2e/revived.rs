@@ -143,5 +143,12 @@ async fn a_restore_revives_no_erased_device_and_no_revoked_credential() -> Resul
     let third = Box::pin(restored(&original, &target, &backup)).await?;
     check_revoked(&third).await?;
     assert_absent(&third, "devices get undeleted").await;
+
+    let undone = Nodes::start_without_cluster(1)?;
+    let mut command = restoring(&undone, &undone.member_arguments(1), &target).await?;
+    programs::run(command.args(["--backup", &backup, "--without-revocations"])).await?;
+    undone.keep_admin_key(&original.admin_key()?)?;
+    undone.until_ready().await;
+    run_all(&undone, &["users get mallory", "devices get erased"]).await?;
     Ok(())
 }

@@ -224,10 +224,11 @@ fn check_same(begun: &Meta, restoration: &Restoration) -> Result<(), Error> {
     }
     let members: BTreeMap<_, _> = restoration.members.iter().cloned().collect();
     let factor = restoration.replication_factor.unwrap_or(begun.replication_factor);
-    if members == begun.members && factor == begun.replication_factor {
+    let has_same_journal = restoration.without_revocations == begun.ancestor.is_none();
+    if members == begun.members && factor == begun.replication_factor && has_same_journal {
         return Ok(());
     }
-    let problem = "the interrupted restore began with other nodes, addresses or replicas: give the same ones again, \
+    let problem = "the interrupted restore began with other nodes, addresses or options: give the same ones again, \
                    or start over with empty data folders on all of its nodes";
     Err(Error::Invalid { field: "members".to_owned(), problem: problem.to_owned() })
 }

@@ -92,7 +92,9 @@ pub(crate) fn restored(
     backed_up: Meta,
     random: &mut impl RngCore,
 ) -> Result<Meta, Error> {
-    let Restoration { backup, members, groups, replication_factor, .. } = restoration;
+    let Restoration { backup, members, groups, replication_factor, without_revocations, .. } =
+        restoration;
+    let ancestor = backed_up.ancestor.as_ref().unwrap_or(&backed_up.cluster_id).clone();
     let replication_factor = replication_factor.unwrap_or(backed_up.replication_factor);
     let groups = copied_groups(&groups, backed_up.shard_count)?;
     let (members, placement) = placed(members, groups, replication_factor)?;
@@ -109,7 +111,7 @@ pub(crate) fn restored(
         membership: backed_up.membership.restored(),
         restoring: Some(backup),
         copy_of: Some(backed_up.cluster_id.clone()),
-        ancestor: Some(backed_up.ancestor.as_ref().unwrap_or(&backed_up.cluster_id).clone()),
+        ancestor: (!without_revocations).then_some(ancestor),
         version: 0,
         ..backed_up
     })
@@ -166,6 +168,8 @@ pub struct Restoration {
     /// The backup's id: an interrupted restore can be continued only with the same backup.
     pub backup: String,
     pub members: Vec<(NodeId, Member)>,
+    /// The new cluster begins a journal of its own, so it never replays that of the original.
+    pub without_revocations: bool,
     /// The first shard of each group that was copied, ascending.
     pub groups: Vec<u32>,
     /// `None`: as in the backup. With too few nodes, the missing replicas are added when more nodes join.

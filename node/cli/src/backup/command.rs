@@ -114,6 +114,9 @@ pub(crate) struct Restore {
     /// Restore even if files of history or firmware are missing or damaged. The hub then reports them as lost.
     #[arg(long)]
     accept_loss: bool,
+    /// Also undo the deletions, erasures and changes of credentials since the backup, such as those of a mistake or an intruder.
+    #[arg(long)]
+    without_revocations: bool,
     /// A node, such as 1=10.0.0.1:7070,hub-1.example:7443. Repeat it for each. The new cluster may have more or fewer
     /// nodes than the old one.
     #[arg(
@@ -237,9 +240,14 @@ async fn bring_back(
     if !arguments.accept_loss {
         found.require_whole()?;
     }
-    let keys = KeyFile::read(&key_file.path(connection)).ok();
+    let journal = if arguments.without_revocations {
+        None
+    } else {
+        let keys = KeyFile::read(&key_file.path(connection)).ok();
+        Some(super::journal::read(&target, keys.as_ref(), found.key.is_none()).await?)
+    };
     let plan = restore::Plan {
-        journal: super::journal::read(&target, keys.as_ref(), found.key.is_none()).await?,
+        journal,
         members: arguments.members.into_iter().map(MemberArgument::member).collect(),
         replicas: arguments.replicas,
     };

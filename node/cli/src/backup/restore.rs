@@ -36,8 +36,8 @@ pub(super) struct Plan {
     pub(super) members: Vec<Member>,
     /// 0: as in the backup.
     pub(super) replicas: u32,
-    /// The parts of the journal of revocations, by name.
-    pub(super) journal: Vec<(String, Bytes)>,
+    /// The parts of the journal of revocations, by name. `None`: the operator wants the backup as it is.
+    pub(super) journal: Option<Vec<(String, Bytes)>>,
 }
 
 /// Returns the id of the new cluster.
@@ -54,11 +54,12 @@ pub(super) async fn restore(
     let request = BeginRestoreRequest {
         backup: manifest.backup.clone(),
         members: plan.members,
+        without_revocations: plan.journal.is_none(),
         replication_factor: plan.replicas,
         groups: manifest.first_shards(),
         meta: read_all(target, meta, progress).await?,
     };
-    send_journal(client, plan.journal).await?;
+    send_journal(client, plan.journal.unwrap_or_default()).await?;
     let begun = client.call(request).await?;
     eprintln!("drover: cluster {} is being restored", begun.cluster_id);
     let filled = progress.show(fill(client, target, manifest, progress)).await;

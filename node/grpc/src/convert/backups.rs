@@ -38,6 +38,7 @@ pub(crate) fn restoration(request: BeginRestoreRequest) -> Result<Restoration, I
         .map_err(|_| Invalid::new("replication_factor", "1, 3 or 5 replicas are possible"))?;
     Ok(Restoration {
         backup: request.backup,
+        without_revocations: request.without_revocations,
         members: cluster::members(request.members)?,
         replication_factor: (factor > 0).then_some(factor),
         groups: request.groups,

@@ -92,7 +92,10 @@ impl Cluster {
         let received = self.shared.state::<Received>();
         // A backup by hand may be in another place than the journal.
         let has_none = received.0.lock().is_empty();
-        if has_none && let Ok(parts) = self.stored_journal().await {
+        if has_none
+            && meta.ancestor.is_some()
+            && let Ok(parts) = self.stored_journal().await
+        {
             self.receive_journal(parts);
         }
         Latest::of(&received.0.lock(), &folder(meta, ShardId::FIRST), 0).0
@@ -108,6 +111,10 @@ impl Cluster {
     /// Leaves out what the backup has, and each subject that this hub has changed later. So a repeated replay undoes nothing.
     pub async fn plan_replay(&self, parts: &StoredParts) -> Result<Replay, Error> {
         let (meta, mut replay) = (self.meta().ok_or(Error::NotInitialized)?, Replay::default());
+        if meta.ancestor.is_none() {
+            replay.problem = Some("this hub was restored without it".to_owned());
+            return Ok(replay);
+        }
         let first = folder(&meta, ShardId::FIRST);
         if !parts.iter().any(|(name, _)| Numbers::of(name, &first).is_some()) {
             replay.problem = Some("the original hub has written none to this place".to_owned());
