@@ -41,6 +41,7 @@ mod dead_letters;
 mod definitions;
 mod denials;
 mod dev;
+mod device_clocks;
 mod device_types;
 mod disk;
 mod drill;
