@@ -106,7 +106,9 @@ fn compare(
             expected.add(grid, *time, &Value::Integer(*value));
         }
         let expected = expected.into_vec();
-        let found = buckets(&subject, &Chart { path: &path, times: times.clone(), grid })?;
+        let rolled_from = LogTime::default();
+        let found =
+            buckets(&subject, &Chart { path: &path, times: times.clone(), grid, rolled_from })?;
         let place = found.iter().zip(&expected).take_while(|(one, other)| one == other).count();
         let (found, expected) = (found.get(place), expected.get(place));
         anyhow::ensure!(found == expected, "{grid:?} has {found:?} instead of {expected:?}");

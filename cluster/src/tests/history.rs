@@ -766,7 +766,7 @@ async fn hours_of_rollups_that_were_given_up_come_from_messages_or_are_incomplet
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_sample_does_not_bring_back_an_expired_hour() {
+async fn a_late_sample_of_an_expired_day_is_charted_and_does_not_pass_for_its_whole_hour() {
     let nodes = sealing_with(1, |config| config.sealing.rollups_ms = 1_000).await;
     // Nothing expires until the node has run for that long.
     let clock = &nodes[0].cluster.shared.clock;
@@ -775,10 +775,14 @@ async fn a_late_sample_does_not_bring_back_an_expired_hour() {
     create(cluster, &pump).await;
     let body = |days: u64| format!(r#"{{"ts":{},"t":1}}"#, START.get() - days * 86_400_000);
     send(cluster, &pump, &[body(60), body(0)]).await;
-    assert_eq!(all_hours(cluster, &pump).await.len(), 1);
+    let entries = all_hours(cluster, &pump).await;
+    let is_marked = matches!(entries[..], [Entry::Day(..), Entry::Incomplete(_), Entry::Day(..)]);
+    assert!(is_marked, "{entries:?}");
     let times = START.minus_ms(61 * 86_400_000)..START.plus_ms(86_400_000);
     let chart = cluster.buckets(&pump, "t", times, Grid::new(86_400_000).expect("not 0")).await;
-    assert_eq!(chart.expect("readable").buckets.iter().map(|it| it.count).sum::<u64>(), 1);
+    let chart = chart.expect("readable");
+    assert_eq!(chart.buckets.iter().map(|it| it.count).sum::<u64>(), 2);
+    assert!(chart.kept_from.is_some());
 }
 
 #[tokio::test(start_paused = true)]

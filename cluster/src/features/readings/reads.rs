@@ -13,8 +13,7 @@ use drover_core::query::budget::OverBudget;
 use drover_core::query::{AssetUse, Path, Target};
 use drover_core::readings::corrections::Corrections;
 use drover_core::readings::position::{Coordinates, Search};
-use drover_core::readings::rollup::HOUR_MS;
-use drover_core::readings::{Grid, Reading};
+use drover_core::readings::{Bucket, Grid, Reading};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
@@ -86,19 +85,16 @@ impl Read for ReadSeries {
         let path = &Path::parse(name).map_err(|wrong| ReadError::invalid("name", wrong))?.segments;
         let subject =
             Subject::new(view.store, view.shard, device)?.since(self.start).corrected()?;
-        let mut start = times.start;
-        if grid.is_some_and(|grid| grid.every_ms().is_multiple_of(HOUR_MS)) {
-            start = start.max(hours_from(view)?);
-            if start >= times.end {
-                return Ok(ReadingsPage::default());
-            }
+        let Some(grid) = grid else {
+            return Ok(at_length(|| subject.list(name, path, times, after, limit as usize))?);
+        };
+        let chart = Chart { path, times: times.clone(), grid, rolled_from: hours_from(view)? };
+        let mut page = at_length(|| subject.buckets(&chart, after, progress))?;
+        let is_expired = |it: &Bucket| it.times.is_some_and(|(first, _)| first < chart.rolled_from);
+        if page.buckets.iter().any(is_expired) {
+            page.kept_from = page.kept_from.max(Some(chart.rolled_from));
         }
-        Ok(at_length(|| match grid {
-            Some(grid) => {
-                subject.buckets(&Chart { path, times: start..times.end, grid }, after, progress)
-            }
-            None => subject.list(name, path, times, after, limit as usize),
-        })?)
+        Ok(page)
     }
 
     fn begin_at(&mut self, start: HistoryCutoff) {

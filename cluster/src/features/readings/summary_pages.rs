@@ -212,7 +212,16 @@ fn partly_deleted(entries: &[Entry], losses: &Losses) -> Vec<Range<LogTime>> {
     hours.filter_map(|hour| Some(hour.start..losses.in_messages(&hour)?.min(hour.end))).collect()
 }
 
-/// The first midnight that has hours. On an expired day, a late sample would pass for its whole hour.
+/// Marks the days of these entries that lie before a midnight.
+fn expired(entries: &[Entry], before: LogTime) -> Vec<Entry> {
+    let mark = |entry: &Entry| {
+        let Entry::Day(midnight, _) = entry else { return None };
+        (*midnight < before).then(|| Entry::Incomplete(*midnight..midnight.plus_ms(DAY_MS)))
+    };
+    entries.iter().filter_map(mark).collect()
+}
+
+/// The first midnight that has rollups. Earlier hours come from the messages that are left, and may lack others.
 pub(super) fn hours_from(view: &ShardView<'_>) -> Result<LogTime, Error> {
     let age_ms = view.shared.config.sealing.rollups_ms;
     let kept_from = view.shared.clock.retention_time(age_ms).minus_ms(age_ms);
@@ -326,10 +335,9 @@ impl ReadSummary {
     fn rolled(
         &self,
         view: &ShardView<'_>,
-        mut place: SummaryCursor,
+        place: SummaryCursor,
         start: HistoryCutoff,
     ) -> Result<Step, Error> {
-        place.from = place.from.max(hours_from(view)?);
         let (store, shard) = (view.store, view.shard);
         let mut times = place.from.max(self.times.start)..self.times.end;
         if times.is_empty() {
@@ -359,6 +367,7 @@ impl ReadSummary {
         let (mut days, mut first) = rollups::fold(store, shard, &place.device, &times, add)?;
         // Retention boundaries only rise, so the days above were read with this one or an earlier one.
         let boundary = rollups::boundary(store, shard, device)?.max(start.rollups_from());
+        let boundary = boundary.max(hours_from(view)?);
         if times.start < boundary {
             let (until, first) = (boundary.min(self.times.end), Offset::default());
             let unrolled = Unrolled { until, first, source: Source::Telemetry, truncations };
@@ -431,6 +440,9 @@ impl ReadSummary {
             let (from, until) = (wanted.times.start.max(start.at), wanted.times.end);
             let lost = lost.into_iter().map(|it| it.start.max(from)..it.end.min(until));
             entries.extend(lost.filter(|it| !it.is_empty()).map(Entry::Incomplete));
+        }
+        if !entries.is_empty() {
+            entries.extend(expired(&entries, hours_from(view)?));
         }
         let after = last.or(after);
         let next = if after.is_some() {

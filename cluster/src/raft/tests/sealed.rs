@@ -271,7 +271,8 @@ impl Replica {
         let device: DeviceId = device.parse().expect("a legal id");
         let path = &Path::parse(name).expect("a legal name").segments;
         let subject = Subject::new(&self.storage, ShardId::FIRST, &device).expect("readable");
-        let chart = Chart { path, times: times.clone(), grid: Grid::new(every_ms).expect("not 0") };
+        let grid = Grid::new(every_ms).expect("not 0");
+        let chart = Chart { path, times: times.clone(), grid, rolled_from: LogTime::default() };
         let (mut all, mut after, mut progress) = (Buckets::default(), None, None);
         loop {
             let page = subject.buckets(&chart, after, progress).expect("readable");

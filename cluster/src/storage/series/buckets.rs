@@ -29,6 +29,8 @@ pub struct Chart<'a> {
     pub path: &'a [Segment],
     pub times: Range<LogTime>,
     pub grid: Grid,
+    /// The rollups of earlier days have expired.
+    pub rolled_from: LogTime,
 }
 
 impl Chart<'_> {
@@ -117,7 +119,7 @@ impl Subject<'_> {
         until: Option<LogTime>,
     ) -> Result<Option<(Buckets, Progress)>, Error> {
         let boundary = rollups::boundary(self.storage, self.shard, self.device)?;
-        let boundary = boundary.max(self.start.rollups_from());
+        let boundary = boundary.max(self.start.rollups_from()).max(chart.rolled_from);
         let progress = Progress { boundary, until, ..Progress::default() };
         let hours = chart.hours(progress);
         let Some(hours) = hours.filter(|_| view.sealed.rolled_until() > Offset::default()) else {

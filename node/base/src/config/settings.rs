@@ -272,7 +272,7 @@ settings! {
         /// A fixed limit for each shard instead of its share of the disk, after compression. 0: none.
         bytes: ByteSize = ByteSize::kib(0),
         /// How long hourly rollups of readings are kept.
-        rollups_age: ConfigDuration = ConfigDuration::days(3_653),
+        rollups_age: ConfigDuration = ConfigDuration::days(36_525),
         /// The disk that rollups may take in addition to messages, in percent of the limit of messages. Beyond that
         /// the largest senders lose their oldest days.
         rollups_percent: u32 = 50,

@@ -70,7 +70,7 @@ impl Default for Sealing {
             messages_max: 128 * 1024,
             bytes_max: 32 * 1024 * 1024,
             merge_ms_max: 7 * DAY_MS,
-            rollups_ms: 3_653 * DAY_MS,
+            rollups_ms: 36_525 * DAY_MS,
             rollups_percent: 50,
         }
     }
