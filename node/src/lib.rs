@@ -13,8 +13,8 @@ pub mod formation;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 pub mod join;
-pub mod journal;
-mod metrics;
+mod journal;
+pub mod metrics;
 pub mod observability;
 pub mod run;
 mod sockets;

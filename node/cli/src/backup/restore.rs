@@ -75,7 +75,7 @@ async fn send_journal(client: &Client, parts: Vec<(String, Bytes)>) -> Result<()
     let (names, contents) = parts.into_iter().map(|(name, it)| (name, it.to_vec())).unzip();
     let whole = Journal { names, contents }.encode_to_vec();
     let part = |data: &[u8]| FileData { name: JOURNAL.to_owned(), data: data.to_vec() };
-    let requests: Vec<_> = whole.chunks(PART_BYTES).map(part).collect();
+    let requests: Vec<_> = whole.chunks(PART_BYTES as usize).map(part).collect();
     client.backups().restore_file(stream::iter(requests)).await?.into_inner().message().await?;
     Ok(())
 }
