@@ -50,6 +50,7 @@ mod rules;
 mod splits;
 mod stored_state;
 mod subscriptions;
+mod tag_history;
 mod targets;
 mod versions;
 mod watermark;

@@ -3,7 +3,7 @@
 //! [`plan`] draws a run from a seed. [`device`] is a device that only sends. [`talk`] runs commands and methods ([`recipient`],
 //! [`backend`], [`caller`]), and [`rollouts`] campaigns and jobs. A [`gateway`] sends over AMQP, and [`consumers`] read at the
 //! Event Hubs endpoint. [`brokered`] has the clients of the broker, [`pumped`] a rule across devices, [`summed`] an
-//! asset, [`notified`] a notification, and [`polled`] a Modbus unit. Only [`crate::run`] turns those on.
+//! asset, [`notified`] a notification, [`leased`] a changing tag, and [`polled`] a Modbus unit. Only [`crate::run`] turns those on.
 //! [`faults`] kills and restarts, [`readback`] reads what the cluster has kept, and [`report`] gives
 //! the verdict. The same seed gives the same timetable and the same devices, but real processes interleave differently each time.
 //!
@@ -19,6 +19,7 @@ mod device;
 pub mod failover;
 mod faults;
 mod gateway;
+mod leased;
 mod notified;
 pub mod plan;
 mod polled;
@@ -59,6 +60,7 @@ use clock::Clock;
 use consumers::Consumers;
 use failover::Failover;
 use gateway::{GATEWAYS, Gateway};
+use leased::Leased;
 use notified::Notified;
 use plan::Plan;
 use polled::Polled;
@@ -209,6 +211,7 @@ struct Devices {
     brokered: Brokered,
     notified: Option<Notified>,
     polled: Option<Polled>,
+    leased: Option<Leased>,
     clock: Clock,
 }
 
@@ -225,11 +228,24 @@ impl Devices {
         };
         let notified =
             if plan.has_actions { Some(Box::pin(Notified::start(nodes)).await?) } else { None };
+        let leased =
+            if plan.has_actions { Some(Box::pin(Leased::start(nodes)).await?) } else { None };
         let (stop, stopped) = watch::channel(false);
         let senders = start_senders(plan, senders, clock.begin(), &stopped)?;
         let gateways = start_gateways(plan, nodes, clock.begin(), &stopped).await?;
         let talk = Talk::start(plan, nodes, clock).await?;
-        Ok(Self { senders, gateways, stop, talk, rolling, brokered, notified, polled, clock })
+        Ok(Self {
+            senders,
+            gateways,
+            stop,
+            talk,
+            rolling,
+            brokered,
+            notified,
+            polled,
+            leased,
+            clock,
+        })
     }
 
     /// Call this after the faults. Waits until all clients have their answers, then checks the promises.
@@ -257,6 +273,10 @@ impl Devices {
             }
             None => Plant::default(),
         };
+        let mistagged = match self.leased {
+            Some(leased) => driven.note(Box::pin(leased.finish()).await).unwrap_or_default(),
+            None => Vec::new(),
+        };
         driven.note(nodes.check_alive());
         let mut talked = talked.unwrap_or_default();
         if Duration::from_millis(plan.skew_ms) >= LOCK_MAX {
@@ -275,6 +295,7 @@ impl Devices {
         driven.checked.broker = broker;
         driven.checked.notifications = notifications;
         driven.checked.plant = plant;
+        driven.checked.routes.violations.extend(mistagged);
         for devices in &gateways {
             let amqp = &mut driven.checked.amqp;
             let count = if devices.len() == 1 {

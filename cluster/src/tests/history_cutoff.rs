@@ -29,11 +29,11 @@ const EVER: std::ops::Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
 const LIMITS: ReadLimits =
     ReadLimits { messages_max: 1_000, bytes_max: 1 << 20, wait_ms: 0, sources: Sources::ALL };
 
-fn customer(name: &str) -> Object {
+pub(super) fn customer(name: &str) -> Object {
     parse_object(format!(r#"{{"customer":"{name}"}}"#).as_bytes()).expect("it is JSON")
 }
 
-fn scope_b() -> Scope {
+pub(super) fn scope_b() -> Scope {
     Scope::parse("tags.customer = 'b'").expect("a legal scope")
 }
 
@@ -42,7 +42,7 @@ fn sample(time: LogTime, value: u32) -> String {
 }
 
 /// The sum of the reading `t` in the list, in the chart and in SQL's hours.
-async fn sums(cluster: &Cluster, truck: &DeviceId) -> [f64; 3] {
+pub(super) async fn sums(cluster: &Cluster, truck: &DeviceId) -> [f64; 3] {
     let times = cluster.now().minus_ms(24 * HOUR_MS)..cluster.now().plus_ms(24 * HOUR_MS);
     let (listed, _) = cluster.readings(truck, "t", times.clone(), None, 100).await.expect("a page");
     let grid = Grid::new(HOUR_MS).expect("it is not zero");
@@ -51,7 +51,7 @@ async fn sums(cluster: &Cluster, truck: &DeviceId) -> [f64; 3] {
     let read = ReadSummary { summary, devices: None, names: None, times: EVER, place: None };
     let page = cluster.summary(shard(cluster, truck), read).await.expect("a page");
     assert!(page.next.is_none());
-    for (_, entry) in page.entries {
+    for (_, entry) in page.entries.into_iter().filter(|(device, _)| device == truck) {
         let Entry::Day(midnight, day) = entry else { panic!("{entry:?}") };
         let hours = day.hours("t").unwrap_or_default().buckets(midnight, &EVER, |at| at);
         hourly += hours.iter().map(|hour| hour.numbers.sum).sum::<f64>();

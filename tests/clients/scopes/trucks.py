@@ -55,9 +55,11 @@ def open_connections_follow(connection):
     def senders(connection):
         return {device for (device,) in connection.execute("SELECT device FROM messages")}
 
-    for site, is_shown in [("east", False), ("north", True)]:
+    for site in ("east", "north"):
         retag("n-fan", site=site)
-        same("n-fan" in senders(connection), is_shown, site)
+        assert "n-fan" not in senders(connection), site
+    owner.call("Twins/PatchTwin", device_id="n-fan", tags=json.dumps(NORTH), since=stamp(-86400))
+    assert "n-fan" in senders(connection)
 
     def put(scope):
         same(drover("policies", "put", "shift", "--permissions", "service-read", "--scope", scope, "--primary-key", KEY).returncode, 0)

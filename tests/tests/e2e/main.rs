@@ -118,6 +118,7 @@ mod sql_clients;
 mod sql_readings;
 mod sql_recipes;
 mod stop;
+mod tag_history;
 mod takeover;
 mod telemetry;
 mod tutorial;

@@ -70,7 +70,7 @@ async fn expire(leader: &ShardLeader) -> Result<(), Error> {
 }
 
 /// An undelete needs the tags too, and so do the children that a gateway has left.
-fn is_expired(
+pub(crate) fn is_expired(
     store: &dyn Storage,
     shard: ShardId,
     history: &TagHistory,

@@ -1,7 +1,7 @@
 //! Deleted devices and routes: lists them, brings them back, and expires them (decision 83).
 
 pub mod api;
-mod former_tags;
+pub(crate) mod former_tags;
 pub(crate) mod reads;
 mod tasks;
 
