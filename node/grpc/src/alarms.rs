@@ -131,12 +131,13 @@ impl Alarms for Service {
         &self,
         request: Request<CompareRuleRequest>,
     ) -> Reply<CompareRuleResponse> {
-        let CompareRuleRequest { name, document, since } = request.into_inner();
+        let CompareRuleRequest { name, document, since, until } = request.into_inner();
         let _memory = self.lease_json(&[&document]).await?;
         let since = convert::optional_time("since", since).map_err(status::of)?;
+        let until = convert::optional_time("until", until).map_err(status::of)?;
         let draft = documents::object("document", &document).map_err(status::of)?;
         let _turn = test_turn().await;
-        let compared = self.cluster.compare_rule(&name, draft.as_ref(), since).await;
+        let compared = self.cluster.compare_rule(&name, draft.as_ref(), since, until).await;
         Ok(Response::new(alarms::comparison(compared.map_err(status::of)?)))
     }
 

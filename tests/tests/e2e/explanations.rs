@@ -82,6 +82,8 @@ async fn a_rule_names_the_devices_that_cannot_fire_and_explains_its_verdicts() -
     for (range, count) in [("--since 2d", 3), ("--since 2d --until 1d", 0)] {
         let test = run(&nodes, 0, &format!("rules test late {range}")).await?;
         assert_eq!(test[0]["alarmCount"], count, "{test:?}");
+        let draft = format!(r#"rules test late --document {{"when":"cargo_c>2"}} {range}"#);
+        assert_eq!(run(&nodes, 0, &draft).await?[0]["present"]["alarmCount"], count);
     }
 
     let sent = run(&nodes, 0, "devices log truck-1 --source telemetry").await?;

@@ -47,6 +47,12 @@ pub(crate) struct Period {
     ends: Vec<(ShardId, Offset)>,
 }
 
+impl Period {
+    fn ending_at(self, end: Option<LogTime>) -> Self {
+        Self { until: end.map_or(self.until, |end| end.min(self.until)), end, ..self }
+    }
+}
+
 impl Cluster {
     /// Tests a rule on all of its devices, from `since` on. It may be off.
     pub async fn backtest(&self, document: &Object, since: LogTime) -> Result<Backtest, Error> {
@@ -60,22 +66,26 @@ impl Cluster {
         since: LogTime,
         end: Option<LogTime>,
     ) -> Result<Backtest, Error> {
-        let (rule, all) = (self.bound_rule(document)?, self.period(since).await?);
-        let until = end.map_or(all.until, |end| end.min(all.until));
-        self.try_out(&rule, Share::ALL, &Period { until, end, ..all }).await
+        let (rule, period) = (self.bound_rule(document)?, self.period(since).await?);
+        self.try_out(&rule, Share::ALL, &period.ending_at(end)).await
     }
 
     /// Compares a draft with the rule that is defined; without one, the canary of the rule with its stable version. By default since
-    /// the rule was changed.
+    /// the rule was changed, and up to now.
     pub async fn compare_rule(
         &self,
         name: &str,
         draft: Option<&Object>,
         since: Option<LogTime>,
+        end: Option<LogTime>,
     ) -> Result<Comparison, Error> {
         let Definition { content, changed, .. } = &*self.definition(Kind::Rule, name)?;
         let (defined, since) = (self.bound_rule(content.document())?, since.unwrap_or(*changed));
-        let period = self.period(since).await?;
+        if end.is_some_and(|end| end < since) {
+            let problem = "it is before the start of the comparison".to_owned();
+            return Err(Error::Invalid { field: "until".to_owned(), problem });
+        }
+        let period = self.period(since).await?.ending_at(end);
         if let Some(draft) = draft {
             let draft = self.within(defined.scope.as_ref()).bound_rule(draft)?;
             let candidate = self.try_out(&draft, Share::ALL, &period).await?;

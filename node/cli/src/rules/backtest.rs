@@ -76,13 +76,13 @@ pub(super) async fn test(test: Test, client: &Client, out: &mut Output<'_>) -> R
     super::warn_of_names(client, test.name.clone(), document.clone()).await;
     let (name, began) = (test.name, Instant::now());
     let stored = definitions::all(client, KIND).await?.into_iter().find(|rule| rule.name == name);
-    // A version that is not defined yet is compared with the one that is. A comparison always runs up to now.
-    let has_other = !document.is_empty() && stored.is_some() && end.is_none();
+    // A version that is not defined yet is compared with the one that is.
+    let has_other = !document.is_empty() && stored.is_some();
     let stored = stored.as_ref().map(definitions::document).unwrap_or_default();
     // An empty text is no JSON, so the stored rule is tested then.
     let tested: Value = drover_core::json::from_str(&document).unwrap_or_else(|_| stored.clone());
     let compared = if has_other {
-        client.call(CompareRuleRequest { name, document, since: Some(since) }).await?
+        client.call(CompareRuleRequest { name, document, since: Some(since), until: end }).await?
     } else {
         let request = TestRuleRequest { name, document, since: Some(since), until: end };
         let candidate = Some(client.call(request).await?);
@@ -117,7 +117,8 @@ pub(super) async fn canary(
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let since = times::optional(canary.since.as_deref())?;
-    let request = CompareRuleRequest { name: canary.name.clone(), document: String::new(), since };
+    let request =
+        CompareRuleRequest { name: canary.name.clone(), since, ..CompareRuleRequest::default() };
     let compared = client.call(request).await?;
     if out.form() == Form::Json {
         return out.json(&json::of(&compared));
