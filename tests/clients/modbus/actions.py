@@ -6,7 +6,7 @@ from plant import PUMP, add_host, command, desire, ends, eventually, has_problem
 from fleet import define, drover, owner, same
 from machines import Exchange, Libmodbus, Proxy, mbpoll
 
-HOSTS = {name: Proxy(Libmodbus()) for name in ("tank", "refusing", "stopped", "disabled", "needed", "away")}
+HOSTS = {name: Proxy(Libmodbus()) for name in ("tank", "refusing", "stopped", "disabled", "needed", "away", "filling", "shared", "second")}
 STOP = {"desired": {"run": False}}
 DISABLED = "the unit was disabled while the write waited"
 
@@ -48,6 +48,9 @@ def begin() -> None:
         define("rule", name, {"devices": f"deviceId = '{name}~p'", "when": "level > 90", **STOP})
     define("rule", "full", {"devices": "deviceId = 'tank~p'", "when": "level > 90", "until": "level < 70", "to": "needed~p", **STOP})
     define("rule", "spike", {"devices": "deviceId = 'tank~p'", "when": "level > 95", "to": "disabled~p", "desired": {"strokes": 7}})
+    define("rule", "low", {"devices": "deviceId = 'tank~p'", "when": "level < 75", "to": "filling~p", "desired": {"run": True}, "onClear": STOP})
+    define("rule", "any", {"devices": "deviceId IN ['tank~p', 'second~p']", "when": "level > 90", "to": "shared~p", **STOP})
+    fill("tank", 80)
     for name, proxy in HOSTS.items():
         mbpoll(proxy.server, "0", 0, 1)
         add_host(name, proxy, {"p": "pump"}, timeout="1s")
@@ -83,29 +86,42 @@ def a_twin_that_is_written_back_starts_no_pump() -> None:
 
 
 def a_disabled_unit_gets_only_the_stop_that_is_still_needed() -> None:
-    for name in ("disabled", "needed"):
+    units = ("disabled", "needed", "filling", "shared")
+    fill("tank", 10)
+    logs("filling", "sent", "confirmed")
+    for name in units:
         cli("devices", "disable", f"{name}~p")
+    for name in units:
         has_problem(f"{name}~p", "the unit is disabled")
     before = len(HOSTS["disabled"].requests)
     sent = command("disabled~p", limit=3)
+    fill("second", 99)
+    ends("disabled~p", sent, "rejected")
+    has_alarm("disabled", "modbus:write")
+    cli("alarms", "clear", "disabled~p", "modbus:write")
+    logs("shared", "sent", "failed")
     fill("tank", 99)
     for name, rule in (("disabled", "spike"), ("needed", "full")):
         logs(name, "sent", "failed")
         has_alarm(name, f"{rule}:@action")
+    logs("shared", "sent", "failed", "sent", "failed")
+    logs("filling", "sent", "confirmed", "sent", "failed")
     # Only `until` keeps the alarm of `full`.
     fill("tank", 80)
     has_alarm("tank", "spike", False)
     same(len(HOSTS["disabled"].requests), before)
     version = desire("disabled~p", limit=9)
-    for name in ("disabled", "needed"):
+    for name in units:
         cli("devices", "enable", f"{name}~p")
     reports("disabled~p", "limit", ac=408, av=version, ad=DISABLED)
     has_alarm("disabled", "modbus:write")
     logs("needed", "sent", "failed", "sent", "confirmed")
     has_alarm("needed", "full:@action", False)
-    same(is_running("needed"), False)
+    # The source that acted last has recovered, but the other one has not.
+    logs("shared", "sent", "failed", "sent", "failed", "sent", "confirmed")
+    logs("filling", "sent", "confirmed", "sent", "failed", "sent", "confirmed")
+    same([is_running(name) for name in ("needed", "shared", "filling")], [False] * 3)
     polled_again("disabled~p")
-    assert owner.call("Commands/GetCommand", device_id="disabled~p", message_id=sent).state in (4, 5), "rejected or expired"
     same((HOSTS["disabled"].writes, outcomes("disabled")), ([], ["sent", "failed"]))
     ends("disabled~p", command("disabled~p", limit=4), "completed")
 

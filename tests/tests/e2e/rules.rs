@@ -285,6 +285,46 @@ async fn the_default_budget_sends_the_13th_stop_of_an_hour_and_delays_the_14th()
     until("all stops", stops, |count| *count == 14).await;
     let all = run(&nodes, 0, "alarms list").await?;
     assert!(all.iter().any(|it| it["rule"] == "hot:@action"), "{all:?}");
+    for body in [r#"{"t":1}"#, r#"{"t":9}"#, r#"{"t":1}"#] {
+        trucks[0].send(body).await?;
+    }
+    until("the stop whose alarm ends in its wait", stops, |count| *count == 15).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn old_properties_and_expired_values_do_not_act_and_a_returned_alarm_escalates() -> Result<()>
+{
+    let nodes = Nodes::start(1).await?;
+    let mut truck = trucks(&nodes, 1).await?;
+    let lasting = ["rules", "put", "lasting", "--when", "(a > 1 AND b > 1) for '2s'"];
+    nodes
+        .drover(0, &[&lasting[..], &["--stale-after", "1s", "--command", "1", "--enable"]].concat())
+        .await?;
+    for rule in [
+        "full --when $properties.level='high' --command 2",
+        "spike --when u>8 --alarm high --escalate 1s=critical",
+        "warm --when t>8",
+    ] {
+        run(&nodes, 0, &format!("rules put {rule} --enable")).await?;
+    }
+    send_until(&nodes, &mut truck, 9, 1).await?;
+    let now_ms = drover_base::clock::unix_ms();
+    let old = json!({ "ts": now_ms - 7_200_000, "x": 1 }).to_string();
+    truck[0].publish("devices/truck-0/messages/events/level=high", old.as_bytes()).await?;
+    truck[0]
+        .send(&json!([{ "ts": now_ms - 2, "u": 9 }, { "ts": now_ms - 1, "u": 1 }]).to_string())
+        .await?;
+    truck[0].send(r#"{"a":2,"b":2}"#).await?;
+    let states = async || {
+        truck[0].send(r#"{"b":2}"#).await.ok();
+        let all = run(&nodes, 0, "alarms list").await.unwrap_or_default();
+        [("full", "response"), ("lasting", "response"), ("spike", "severity")].map(|(rule, key)| {
+            all.iter().find(|it| it["rule"] == rule).map(|it| it[key].clone()).unwrap_or_default()
+        })
+    };
+    until("the alarms", states, |found| *found == ["waiting", "waiting", "critical"]).await;
+    assert!(nodes.admin(0)?.mailbox("truck-0").await?.is_empty());
     Ok(())
 }
 

@@ -111,6 +111,7 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         | D::Decide(_)
         | D::KeepAsset(_)
         | D::GiveUpWrite(_)
+        | D::GiveUpCommand(_)
         | D::FollowUp(_)
         | D::Notify(_)
         | D::RecordTold(_)

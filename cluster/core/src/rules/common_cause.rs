@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::withdrawal;
+use crate::alarm::evidence::Evidence;
 use crate::alarm::{Alarm, Common, DEVICE_REMOVED, Grouping};
 use crate::definitions::{Definition, GroupBy, Rule};
 use crate::ids::{DeviceId, Etag, LogTime, Offset, stable_hash};
@@ -171,7 +172,7 @@ impl Group {
                 Some(_) | None => "",
             };
             let (text, advice) = (reason.to_owned(), String::new());
-            Box::new(Gather { severity: alarm.severity, text, advice, common })
+            Box::new(Gather { severity: alarm.severity, text, advice, common, evidence: None })
         });
         let is_same = |known: &Common| Common { revision, ..known.clone() } == wanted.common;
         let is_news = wanted.common.count == 0 || alarm.is_open() && !known.is_some_and(is_same);
@@ -204,6 +205,7 @@ impl Group {
                 text: format!("{count} devices{separator}{}", rule.general_text()),
                 advice: rule.advice.clone(),
                 common: Common { revision, count, devices, unnamed },
+                evidence: Some(Box::new(Evidence::new(rule.when.text(), Vec::new()))),
             })
         })
     }

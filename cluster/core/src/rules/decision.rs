@@ -46,6 +46,8 @@ pub enum Transition {
         measured: LogTime,
     },
     Escalate(Severity),
+    /// The same for an alarm that has ended, and still waits for a person.
+    EscalateReturned(Severity),
     Deescalate,
     /// With the time of the sample, if that is late, or if it ends an alarm that must be seen in the message that has raised it.
     Clear(Option<LogTime>),
@@ -87,6 +89,15 @@ pub enum Timing {
 }
 
 impl Decision {
+    /// Whether both follow from one item or timer. They share a log entry.
+    pub fn is_together(&self, other: &Self) -> bool {
+        (&self.device, self.at, self.cause) == (&other.device, other.at, other.cause)
+    }
+
+    pub fn has_same_alarm(&self, other: &Self) -> bool {
+        (&self.device, self.origin) == (&other.device, other.origin)
+    }
+
     /// The size of its actions, as [`Rule::action_bytes`] counts it.
     pub fn action_bytes(&self) -> usize {
         match &self.what {
@@ -95,6 +106,7 @@ impl Decision {
             | Transition::ActOnClear(rule) => rule.action_bytes(),
             Transition::Record { rule, periods, .. } => periods.len() * rule.ended_alarm_bytes(),
             Transition::Escalate(_)
+            | Transition::EscalateReturned(_)
             | Transition::Deescalate
             | Transition::Clear(_)
             | Transition::Withdraw

@@ -35,6 +35,8 @@ impl Verdict {
             raise.evidence = None;
         } else if let Self::Record(recorded) = self {
             recorded.evidence = None;
+        } else if let Self::Gather(gather) = self {
+            gather.evidence = None;
         }
     }
 }

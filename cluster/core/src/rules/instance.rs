@@ -64,7 +64,7 @@ impl PackedTime {
 /// The state that most instances do not need.
 #[derive(Debug, Default, PartialEq)]
 struct Rare {
-    /// When the alarm was raised or de-escalated, if the rule escalates.
+    /// When the alarm was raised or de-escalated, if the rule escalates. Without an active alarm: the same for a returned one.
     since: Option<LogTime>,
     /// The actions of a late raise, or of a late clear.
     wait: Option<Wait>,
@@ -134,10 +134,24 @@ impl Instance {
         }) {
             instance.rare().wait = Some(Wait::resumed(at));
         }
+        if let Some(alarm) = known {
+            instance.await_person(rule, alarm);
+        }
         if instance.is_waiting() && known.is_some_and(|it| freshness::may_be_stale(rule, it, at)) {
             instance.set_age(Age::STALE);
         }
         instance
+    }
+
+    /// Returns whether the alarm has returned, and will be escalated unless a person acknowledges it.
+    pub(super) fn await_person(&mut self, rule: &Rule, alarm: &Alarm) -> bool {
+        let escalates = !self.is_raised()
+            && alarm.is_returned()
+            && rule.escalation.is_some_and(|(_, severity)| alarm.escalates_to(severity));
+        if escalates {
+            self.rare().since = Some(alarm.noticed());
+        }
+        escalates
     }
 
     /// An instance for the same rule and device that knows only the twin.
@@ -152,11 +166,13 @@ impl Instance {
         fresh
     }
 
-    /// A replay has found that the rule concerns the device only from `at` on. A waiting `onClear` stays, because it comes from
-    /// the committed alarm.
+    /// A replay has found that the rule concerns the device only from `at` on. A waiting `onClear` and an escalation stay,
+    /// because they come from the committed alarm.
     pub(super) fn replay_from(&mut self, version: &Version, at: LogTime) {
         let (wait, age) = (self.rare.as_ref().and_then(|rare| rare.wait), self.age());
+        let since = self.rare.as_ref().and_then(|rare| rare.since);
         *self = self.fresh(&version.rule, at);
+        self.rare().since = since;
         if wait.is_some() {
             self.rare().wait = wait;
             self.set_age(age);
@@ -438,7 +454,13 @@ impl Instance {
         let (place, is_raised) = (self.place(), self.is_raised());
         let lacks_evidence = self.withholds(version, is_raised, moment);
         let is_due = |wait: &mut Wait| !is_replay && !wait.is_withheld && wait.due <= now;
+        let escalates = !is_raised && self.escalation_due(version).is_some_and(|due| due <= now);
         if let Some(rare) = &mut self.rare {
+            if let Some((_, severity)) = version.rule.escalation.filter(|_| escalates && !is_replay)
+            {
+                rare.since = None;
+                steps.push(Transition::EscalateReturned(severity));
+            }
             if let Some(wait) = &mut rare.wait {
                 wait.due = wait.due.max(version.acts_from);
                 if lacks_evidence && is_due(wait) {
@@ -757,8 +779,10 @@ impl Instance {
         let due = earlier(silence, by_device.map(|due| shifted(due, self.lag_s.into())));
         let Some(rare) = &self.rare else { return due };
         // An escalation may be overdue after a failover.
-        let escalation = self.escalation_due(version).filter(|due| {
-            self.phase == Phase::Raised || self.phase == Phase::Deescalated && *due > now
+        let escalation = self.escalation_due(version).filter(|due| match self.phase {
+            Phase::Normal | Phase::Muted | Phase::Raised => true,
+            Phase::Deescalated => *due > now,
+            Phase::Escalated => false,
         });
         let action = rare.wait.filter(|wait| !wait.is_withheld).map(|wait| wait.due);
         let of_alarm = earlier(escalation, action).filter(|_| !is_replay);

@@ -13,6 +13,7 @@ mod evidence;
 mod instance;
 pub mod names;
 mod present;
+mod returned;
 pub mod review;
 mod saving;
 #[cfg(test)]

@@ -151,7 +151,7 @@ impl Test {
 fn sign(what: &Transition) -> char {
     match what {
         Transition::Raise { .. } => '+',
-        Transition::Escalate(_) => '!',
+        Transition::Escalate(_) | Transition::EscalateReturned(_) => '!',
         Transition::Deescalate => '~',
         Transition::Clear(_) | Transition::Withdraw => '-',
         Transition::ActOnClear(_) => '<',

@@ -30,6 +30,12 @@ pub struct ActionPlan {
     /// `Some`: the rule has the default budget and no `onClear`. Beyond that budget, its actions are only spaced out.
     #[n(5)]
     pub is_paced: Option<bool>,
+    /// `Some`: its alarm is about to end, so the default budget delays it no longer.
+    #[n(6)]
+    pub is_ending: Option<bool>,
+    /// `Some`: it is an `onClear` that may be repeated if the device misses it, as a raise may.
+    #[n(7)]
+    pub may_repeat: Option<bool>,
 }
 
 /// The sample that has raised or cleared an alarm.
@@ -164,6 +170,8 @@ pub struct SentAction {
     pub is_tracked: Option<bool>,
     #[n(8)]
     pub is_paced: Option<bool>,
+    #[n(9)]
+    pub may_repeat: Option<bool>,
 }
 
 /// An action in the log of its source or of its target.

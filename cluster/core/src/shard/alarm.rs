@@ -124,7 +124,7 @@ pub struct Alarm {
     /// `Some`: the action of its raise or of its end waits for a fresh sample, and `RULE:@action` has reported that.
     #[n(40)]
     pub is_withheld: Option<bool>,
-    /// `None`: no condition on one device has raised it, or the first feature level was active.
+    /// `None`: no condition has raised it, or an earlier feature level was active.
     #[n(50)]
     pub evidence: Option<Box<Evidence>>,
     /// `Some`: it can be [returned](Self::is_returned). It stands for this many occurrences, itself included.
@@ -475,7 +475,7 @@ impl Alarm {
     }
 
     pub(crate) fn escalates_to(&self, severity: Severity) -> bool {
-        self.is_open() && self.acknowledged.is_none() && self.severity < severity
+        self.is_listed() && self.acknowledged.is_none() && self.severity < severity
     }
 
     /// `None`: nothing has changed.

@@ -305,6 +305,18 @@ impl<'a> Mailbox<'a> {
         Ok(Box::new(cancelled))
     }
 
+    /// Ends a command that was not handed over: with a remark as rejected, and else as expired. False: there is no such command.
+    pub(crate) fn give_up(&mut self, id: &CommandId, remark: Option<&Remark>) -> bool {
+        let unsent = self.commands.find(id).filter(|it| it.is_waiting() && it.remark.is_none());
+        let Some(sequence) = unsent.map(|it| it.sequence) else { return false };
+        if remark.is_some() {
+            self.conclude(sequence, Settlement::Reject, remark);
+        } else {
+            self.end(sequence, FinalStatus::Expired);
+        }
+        true
+    }
+
     /// Ends the waiting commands. Those that were queued after `until` stay.
     pub(crate) fn purge(&mut self, until: Option<LogTime>, restored: Option<LogTime>) -> Purged {
         self.run_timers();

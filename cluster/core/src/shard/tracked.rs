@@ -35,6 +35,9 @@ pub struct Tracked {
     pub version: Option<Version>,
     #[n(6)]
     pub progress: Progress,
+    /// As in [`ActionPlan`](crate::operations::ActionPlan).
+    #[n(7)]
+    pub may_repeat: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -47,7 +50,7 @@ pub enum Progress {
     InDoubt,
     #[n(2)]
     Failed,
-    /// A raise that has failed because it never reached the device. It may be repeated.
+    /// It has failed because it never reached the device. It may be repeated.
     #[n(3)]
     Missed,
     /// Like `InDoubt`, and the delay of this action has been reported.

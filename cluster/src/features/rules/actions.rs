@@ -87,6 +87,7 @@ pub(super) fn decide(
         Transition::Withhold => Verdict::Withhold,
         Transition::Deescalate => Verdict::Deescalate,
         Transition::Escalate(severity) => Verdict::Escalate(*severity),
+        Transition::EscalateReturned(severity) => Verdict::EscalateReturned(*severity),
         Transition::Clear(late) => late.map_or(Verdict::Clear, Verdict::ClearLate),
         Transition::Withdraw => Verdict::Withdraw(withdrawal(&rules.definitions, *origin).into()),
         // Its review has taken its place.
@@ -117,7 +118,7 @@ fn recorded(
 
 /// Drops the evidence of a run that would not fit into a log entry with it.
 pub(super) fn fit(run: &mut Run, entry_bytes_max: usize) {
-    if !run.decisions.is_empty() && record::encode(run).len() + ENVELOPE_BYTES > entry_bytes_max {
+    if !run.decisions.is_empty() && record::size(run) + ENVELOPE_BYTES > entry_bytes_max {
         for (_, decide) in &mut run.decisions {
             decide.verdict.drop_evidence();
         }

@@ -10,7 +10,7 @@ use drover_core::alarm::Step;
 use drover_core::definitions::{Definition, Kind, RULES_MAX, Rule};
 use drover_core::event::{Event, Happened};
 use drover_core::ids::ShardId;
-
+use drover_core::level::FeatureLevel;
 use drover_core::message::{Live, Source, Sources};
 use drover_core::rules::common_cause::{self, Survey};
 use futures::future::{BoxFuture, join_all};
@@ -109,7 +109,12 @@ async fn round(cluster: &Cluster, leader: &MetaLeader) -> bool {
         PAUSE
     };
     // The time is from before the reading: an alarm has waited in vain only if all that came meanwhile were seen.
-    let decisions = common_cause::plan(&survey, &rules(cluster), now);
+    let mut decisions = common_cause::plan(&survey, &rules(cluster), now);
+    if cluster.shared.check_level(FeatureLevel::THIRD).is_err() {
+        for (_, decide) in &mut decisions {
+            decide.verdict.drop_evidence();
+        }
+    }
     // If another leader has decided during the reading, its parts may not fit together.
     if !decisions.is_empty() && leader.still_leads().await {
         for some in decisions.chunks(DECISIONS_AT_ONCE) {

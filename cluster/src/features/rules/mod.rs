@@ -9,6 +9,7 @@ mod backtest;
 pub(crate) mod common_alarms;
 mod inputs;
 mod outcomes;
+mod pace;
 mod reading;
 mod runner;
 mod schedule;

@@ -5,6 +5,7 @@ use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
+use drover_core::alarm::Alarm;
 use drover_core::definitions::{Definition, Scope, TagsAbove};
 use drover_core::event::Event;
 use drover_core::gaps::{Gap, ReaderKind};
@@ -23,8 +24,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tracing::warn;
 
 use super::backlog::Telemetry;
-use super::schedule;
 use super::state::{ExcerptRoom, Rules};
+use super::{pace, schedule};
 use crate::apply::definitions::Definitions;
 use crate::apply::recent::Recent;
 use crate::apply::stream_tail::StreamTail;
@@ -150,6 +151,16 @@ fn may_move(stored: &StoredMessage) -> bool {
     stored.source == Source::Lifecycle
         || stored.source == Source::TwinChanges
             && decode::<Event>(stored.message.0.clone()).is_ok_and(|event| event.changes_tags())
+}
+
+/// The committed alarm of a decision's rule.
+pub(super) fn alarm_of(
+    storage: &dyn Storage,
+    shard: ShardId,
+    decision: &Decision,
+) -> Result<Option<Alarm>, Error> {
+    let alarm = rules::alarms(storage, shard, &decision.device)?.remove(&decision.rule);
+    Ok(alarm.filter(|it| it.origin == decision.origin))
 }
 
 impl<'s> Reading<'s> {
@@ -672,6 +683,24 @@ impl<'s> Reading<'s> {
         self.engine.postpone(decision, due);
     }
 
+    /// Call it before [`Self::take_due`], if that may return decisions.
+    pub(super) fn add_delayed_actions(&mut self) -> Result<(), Error> {
+        let Self { storage, shard, .. } = *self;
+        let stored = |decision: &Decision| alarm_of(storage, shard, decision);
+        pace::add_delayed(&mut self.decisions, DECISIONS_AT_ONCE, &self.engine, stored)
+    }
+
+    /// Tells the engine if a committed decision has left a returned alarm.
+    pub(super) fn follow_returned(&mut self, decision: &Decision) -> Result<(), Error> {
+        if matches!(decision.what, Transition::Clear(_) | Transition::Record { .. })
+            && self.engine.rule_of(decision).is_some_and(|rule| rule.escalation.is_some())
+            && let Some(alarm) = alarm_of(self.storage, self.shard, decision)?
+        {
+            self.engine.follow_returned(&decision.device, &alarm);
+        }
+        Ok(())
+    }
+
     /// Whether any of the last items concerned a rule.
     pub(super) fn is_concerned(&self) -> bool {
         self.in_vain < ITEMS_AT_ONCE
@@ -787,11 +816,8 @@ impl<'s> Reading<'s> {
             before < ACTION_BYTES_AT_ONCE
         };
         let mut count = self.decisions.iter().take(DECISIONS_AT_ONCE).take_while(has_room).count();
-        let is_together = |one: &Decision, next: &Decision| {
-            (&one.device, one.at, one.cause) == (&next.device, next.at, next.cause)
-        };
         while let [.., last, next] = &self.decisions[..self.decisions.len().min(count + 1)] {
-            if count == self.decisions.len() || !is_together(last, next) {
+            if count == self.decisions.len() || !last.is_together(next) {
                 break;
             }
             count += 1;

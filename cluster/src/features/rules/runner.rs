@@ -19,11 +19,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use super::actions;
 use super::inputs::{Inputs, POSTPONE_MS};
-use super::reading::{Due, Passed, Reading};
+use super::reading::{Due, Passed, Reading, alarm_of};
 use super::schedule::{COMMIT_WAIT_MS, NOTE_EVERY, Schedule, next_check, next_commit};
 use super::state::Rules;
+use super::{actions, pace};
 use crate::clock::Clock as _;
 use crate::consumers::metrics;
 use crate::error::Error;
@@ -298,15 +298,19 @@ impl Runner {
 
     /// Commits decisions, or only the position. False: another run was committed before.
     async fn commit(&self, reading: &mut Reading<'_>) -> Result<bool, storage::Error> {
+        reading.add_delayed_actions()?;
         let Due { next, until, decisions: mut decided } = reading.take_due();
         // Of several identities with one id, only the last can still exist.
         let last: BTreeMap<_, _> =
             decided.iter().map(|it| (it.device.clone(), it.generation)).collect();
         decided.retain(|it| last.get(&it.device) == Some(&it.generation) && !self.has_stopped(it));
+        if self.leader.shared.check_level(FeatureLevel::THIRD).is_err() {
+            decided.retain(|it| !matches!(it.what, Transition::EscalateReturned(_)));
+        }
         let commands = &self.leader.shared.config.commands;
         let mut check = ActionCheck::default();
         let mut changes = Vec::new();
-        for decision in &decided {
+        for (place, decision) in decided.iter().enumerate() {
             let group = reading.group_of(decision)?;
             if let Some((device, mut decide)) =
                 actions::decide(decision, group, commands, &self.rules)
@@ -316,7 +320,8 @@ impl Runner {
                 }
                 self.leader.check_verdict(&device.id, &mut decide.verdict, &mut check)?;
                 shelves::shelve_raise(&self.leader, &device.id, &mut decide)?;
-                super::outcomes::track(&self.leader, decision, &mut decide.verdict);
+                let is_ending = pace::is_ending(&decided[place..]);
+                super::outcomes::track(&self.leader, decision, is_ending, &mut decide.verdict);
                 changes.push((decision, (device, decide)));
             }
         }
@@ -335,6 +340,7 @@ impl Runner {
             if let Some(due) = self.retry_at(decision)? {
                 reading.postpone(decision, due);
             }
+            reading.follow_returned(decision)?;
         }
         Ok(true)
     }
@@ -350,12 +356,7 @@ impl Runner {
         if !is_on_clear && !may_be_delayed {
             return Ok(None);
         }
-        let alarms = storage::records::rules::alarms(
-            self.leader.storage(),
-            self.leader.shard,
-            &decision.device,
-        )?;
-        let own = alarms.get(&decision.rule).filter(|it| it.origin == decision.origin);
+        let own = alarm_of(self.leader.storage(), self.leader.shard, decision)?;
         let Some(alarm) = own.filter(|it| it.is_active != is_on_clear) else { return Ok(None) };
         let now = self.leader.shared.clock.now();
         if let Some(due) = alarm.delay_after(decision.at) {

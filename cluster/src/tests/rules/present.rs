@@ -137,3 +137,32 @@ async fn a_tag_of_bad_quality_ends_its_held_value() {
         assert_eq!(hub.has_open("warm"), is_open, "{body}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn beyond_the_default_budget_a_machine_ends_in_the_state_of_the_last_decision() {
+    let hub = Hub::start(1, "t > 99", None).await;
+    // The rule that starts is evaluated first.
+    hub.define_rule("low", json(r#"{"when":"level < 20","desired":{"run":true}}"#)).await;
+    hub.define_rule("over", json(r#"{"when":"level > 80","desired":{"run":false}}"#)).await;
+    let runs = async || {
+        sleep(Duration::from_secs(1)).await;
+        let twin = hub.cluster().twin(&id("pump")).await.expect("a twin");
+        twin.desired.properties.get("run") == json(r#"{"run":true}"#).get("run")
+    };
+    for level in [10, 90].repeat(13) {
+        hub.send_level(0, level).await;
+        sleep(Duration::from_millis(100)).await;
+    }
+    for (levels, expected) in [(&[10, 50][..], true), (&[90, 50], false), (&[90, 10, 50], true)] {
+        for level in levels {
+            hub.send_level(0, *level).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(runs().await, expected, "{levels:?}");
+    }
+    let content = |body: &'static str| Content { body: body.into(), ..Content::default() }.encode();
+    let both = vec![content(r#"{"level":90}"#), content(r#"{"level":50}"#)];
+    hub.session.append(both).await.expect("stored");
+    assert!(!runs().await, "the raise and its end share a run");
+    assert!(hub.has_open("over:@action"));
+}

@@ -6,8 +6,8 @@ use drover_core::event::Event;
 use drover_core::ids::{Etag, GenerationId, LogTime, Offset, ShardId, Version};
 use drover_core::operations::{
     ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, DeviceChange, FollowUp,
-    FollowUpStep, GiveUpWrite, Latching, PendingClear, RemoteAction, Repeat, SentAction, Targets,
-    Trigger,
+    FollowUpStep, GiveUpCommand, GiveUpWrite, Latching, PendingClear, RemoteAction, Repeat,
+    SentAction, Targets, Trigger,
 };
 use drover_core::tracked::Progress::{Failed, InDoubt, Missed, Overdue, Sent};
 use drover_core::tracked::Tracked;
@@ -40,6 +40,7 @@ pub(super) fn control(seed: u64) -> Control {
             command: "stop".parse().ok(),
             version: Some(Version::new(seed / 17)),
             progress: [Sent, InDoubt, Failed, Missed, Overdue][(seed % 5) as usize],
+            may_repeat: seed.is_multiple_of(2).then_some(true),
         })),
     }
 }
@@ -69,6 +70,8 @@ pub(super) fn plan() -> BoxedStrategy<Box<ActionPlan>> {
             trigger,
             is_tracked,
             is_paced: is_tracked,
+            is_ending: is_tracked.filter(|_| ttl_ms.is_multiple_of(2)),
+            may_repeat: (has_on_clear && ttl_ms.is_multiple_of(2)).then_some(true),
         })
     });
     plan.boxed()
@@ -87,6 +90,7 @@ fn sent() -> BoxedStrategy<Box<SentAction>> {
             generation: Some(GenerationId::new(record)),
             is_tracked: Some(true),
             is_paced: Some(true),
+            may_repeat: record.is_multiple_of(2).then_some(true),
         })
     });
     sent.boxed()
@@ -130,7 +134,9 @@ pub(super) fn waiting() -> BoxedStrategy<DeviceChange> {
         let [version, reported] = versions.map(Version::new);
         GiveUpWrite { name, version, reported, reason }.into()
     });
-    prop_oneof![follow_up, give_up].boxed()
+    let command = (mailbox::new_command(), any::<bool>())
+        .prop_map(|(new, was_disabled)| GiveUpCommand { command: new.id, was_disabled }.into());
+    prop_oneof![follow_up, give_up, command].boxed()
 }
 
 pub(super) fn event() -> BoxedStrategy<Event> {

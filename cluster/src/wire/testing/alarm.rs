@@ -232,6 +232,7 @@ fn decide() -> impl Strategy<Value = Decide> {
     let verdict = prop_oneof![
         raise().prop_map(|raise| Verdict::Raise(Box::new(raise))),
         severity().prop_map(Verdict::Escalate),
+        severity().prop_map(Verdict::EscalateReturned),
         Just(Verdict::Clear),
         Just(Verdict::Deescalate),
         prop::sample::select(vec![Verdict::Release, Verdict::Withhold]),
@@ -240,7 +241,8 @@ fn decide() -> impl Strategy<Value = Decide> {
             Verdict::Report(Box::new(Trouble { severity, text, advice }))
         }),
         (severity(), ".{0,3}", ".{0,3}", common()).prop_map(|(severity, text, advice, common)| {
-            Verdict::Gather(Box::new(Gather { severity, text, advice, common }))
+            let evidence = (!text.is_empty()).then(|| Box::new(Evidence::new(&text, Vec::new())));
+            Verdict::Gather(Box::new(Gather { severity, text, advice, common, evidence }))
         }),
     ];
     (".{0,3}", any::<[u64; 2]>(), verdict).prop_map(|(rule, [origin, cause], verdict)| Decide {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use drover_cluster::{Cluster, Error};
 use drover_core::definitions::{ModbusUnit, Model, RegisterMap};
 use drover_core::device::Device;
-use drover_core::ids::DeviceId;
-use drover_core::operations::{FollowUp, FollowUpStep, GiveUpWrite};
+use drover_core::ids::{CommandSequence, DeviceId};
+use drover_core::operations::{FollowUp, FollowUpStep, GiveUpCommand, GiveUpWrite};
 use drover_types::modbus::{Deadline, Setpoint};
 use futures::FutureExt as _;
 use tokio::time::sleep;
@@ -17,6 +17,9 @@ use super::Setup;
 
 /// How soon such a write, or the enabling of a unit, is noticed.
 pub(super) const WATCH_PERIOD: Duration = Duration::from_secs(2);
+/// A little more than that.
+const SOON_MS: u64 = 3_000;
+const COMMANDS_AT_ONCE: u32 = 1_000;
 
 /// A unit of a host. It outlasts the sessions of the gateway.
 pub(super) struct Watched<'a> {
@@ -76,7 +79,7 @@ impl Watched<'_> {
         Ok((unit, deadline))
     }
 
-    /// Gives up the values that must not be written any more, and reports the actions of rules that are overdue.
+    /// Gives up the values and commands that must not be written any more, and reports the actions of rules that are overdue.
     pub(super) async fn review(&self, cluster: &Cluster) -> Result<(), Error> {
         // In this order, because a value that is set after the unit was enabled must not meet its former status.
         let twin = cluster.twin(&self.device).await?;
@@ -102,6 +105,30 @@ impl Watched<'_> {
                 let (origin, sent, step) = (control.origin, action.sent, FollowUpStep::ReportDelay);
                 cluster.ask(&self.device, FollowUp { origin, sent, step }).await?;
             }
+        }
+        if unit.mailbox.waiting > 0 {
+            self.review_commands(cluster).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives up the commands for a disabled unit, and those that would expire before the next review.
+    pub(super) async fn review_commands(&self, cluster: &Cluster) -> Result<(), Error> {
+        let mut next = Some(CommandSequence::default());
+        while let Some(after) = next {
+            let page = cluster.commands(&self.device, after, COMMANDS_AT_ONCE, false).await?;
+            let (deadline, now) = (self.read(cluster).await?.1, cluster.now());
+            for (command, _) in page.commands.into_iter().filter(|(it, _)| it.is_waiting()) {
+                let was_disabled = deadline.was_disabled(command.queued, now);
+                // A command with a short life keeps its chance.
+                let expires_soon = now.plus_ms(SOON_MS) >= command.expires
+                    && now.since_ms(command.queued) > SOON_MS;
+                if was_disabled || expires_soon {
+                    let request = GiveUpCommand { command: command.id, was_disabled };
+                    cluster.ask(&self.device, request).await?;
+                }
+            }
+            next = page.next;
         }
         Ok(())
     }

@@ -65,6 +65,8 @@ impl<'a> Unit<'a> {
             let content = Content::decode(message).unwrap_or_default();
             let sent = if was_disabled {
                 self.repeat_at = Some(Instant::now());
+                // This also raises the alarm, but it needs the third feature level.
+                self.watched.review_commands(cluster).boxed().await.ok();
                 let (epoch, remark) = (session.epoch(), Remark::Reason(WAS_DISABLED.to_owned()));
                 cluster.ask(&self.device, ConcludeCommand { epoch, sequence, remark }).boxed().await
             } else {

@@ -124,6 +124,8 @@ fn a_site_that_is_down_is_one_alarm_and_a_device_that_stays_down_is_another() {
     site.fail("e");
     assert_eq!(site.at(100), "@site=north updated 5 devices");
     assert_eq!(site.at(200), "");
+    let alarm = &site.records[&id("@site=north")].alarms.as_ref().expect("alarms")["warm"];
+    assert_eq!(alarm.evidence.as_ref().map(|it| it.condition.as_str()), Some("x"));
     site.decide("a b c", Verdict::Clear);
     assert_eq!(site.at(201), "@site=north cleared 5 devices");
     site.decide("d", Verdict::Clear);

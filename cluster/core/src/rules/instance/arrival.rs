@@ -267,7 +267,9 @@ impl Instance {
     /// is, or if windows or properties would get it more than a minute too late.
     fn is_behind(&self, version: &Version, sample: &dyn Scope<Signal>, measured: LogTime) -> bool {
         let has_windows = || version.rule.conditions().any(|condition| condition.states() > 0);
-        let has_only_properties = || version.acts_on_properties && !version.has_any_reading(sample);
+        // A message without a time may have set the present. It says nothing about the properties of others.
+        let has_only_properties =
+            || version.acts_on_properties && self.lag_s != 0 && !version.has_any_reading(sample);
         self.has_newer(version, sample, measured)
             || is_late(measured, self.latest) && (has_windows() || has_only_properties())
     }

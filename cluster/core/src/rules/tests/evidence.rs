@@ -1,7 +1,7 @@
 //! Tests of what an alarm keeps of its raise, and of alarms that are over before a person can see them.
 
 use super::shard::{Shard, array, sample, seconds};
-use crate::alarm::Alarm;
+use crate::alarm::{Alarm, Severity};
 
 const CRITICAL: &str = r#"{"when":"t > 8","alarm":"critical"}"#;
 
@@ -93,4 +93,28 @@ fn the_next_alarm_takes_over_the_wait() {
     shard.send(930, &array([(300, 21), (400, 5)]));
     shard.pass(990);
     assert_eq!(returned(&shard).as_deref(), Some("300..400 t 21 x1"));
+}
+
+#[test]
+fn a_returned_alarm_is_escalated_by_any_leader_unless_a_person_has_seen_it() {
+    let rule = r#"{"when":"t > 8","alarm":"high","escalation":{"after":"30m","to":"critical"}}"#;
+    for (is_behind, is_seen) in [(false, false), (true, false), (false, true)] {
+        let mut shard = Shard::new(rule, "{}");
+        if is_behind {
+            shard.send(8_999, &sample(8_999, 3));
+        }
+        shard.send(9_000, &array([(100, 4), (200, 19), (500, 5)]));
+        shard.pass(9_100);
+        if is_seen {
+            shard.acknowledge("warm", 9_100);
+        } else if !is_behind {
+            shard.fail_over();
+        }
+        for (at, is_due) in [(10_799, false), (10_820, true)] {
+            shard.pass(at);
+            let alarm = shard.alarm().expect("it is remembered");
+            let found = (alarm.severity == Severity::Critical, alarm.is_returned());
+            assert_eq!(found, (is_due && !is_seen, !is_seen), "{is_behind} at {at}");
+        }
+    }
 }

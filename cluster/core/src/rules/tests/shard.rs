@@ -294,6 +294,9 @@ impl Shard {
                     self.events.push((at, step, alarm));
                 }
             }
+            if let Some(alarm) = self.alarm().cloned() {
+                self.engine.follow_returned(&decision.device, &alarm);
+            }
             if let Some(due) = self.alarm().and_then(|alarm| alarm.delay_after(at))
                 && !matches!(decision.what, Transition::Clear(_))
             {
@@ -432,6 +435,7 @@ fn verdict(what: Transition) -> Verdict {
             Verdict::ActOnClear(Box::new(Raise { desired, ..*raise(&rule, true) }))
         }
         Transition::Escalate(severity) => Verdict::Escalate(severity),
+        Transition::EscalateReturned(severity) => Verdict::EscalateReturned(severity),
         Transition::Deescalate => Verdict::Deescalate,
         Transition::Withhold => Verdict::Withhold,
         Transition::Clear(late) => late.map_or(Verdict::Clear, Verdict::ClearLate),

@@ -12,7 +12,7 @@ mod outcome;
 mod source;
 mod waiting;
 
-pub use self::waiting::{FollowUp, FollowUpStep, GiveUpWrite, Repeat};
+pub use self::waiting::{FollowUp, FollowUpStep, GiveUpCommand, GiveUpWrite, Repeat};
 
 use super::{Activity, Facts, Mail, Operation, UpdateTwin};
 use crate::alarm::{Alarm, BUDGET_DELAY_MS, Budget, Severity, Step, Targets};
@@ -157,6 +157,7 @@ struct Deed<'a> {
 struct Tracking {
     is_on_clear: bool,
     cause: Option<(ShardId, Offset)>,
+    may_repeat: Option<bool>,
 }
 
 impl Device {
@@ -334,7 +335,8 @@ impl RemoteAction {
     fn deed<'a>(&'a self, action: &'a SentAction, command: Option<&'a NewCommand>) -> Deed<'a> {
         let is_on_clear = matches!(self.request, ActionRequest::Clear(_));
         let cause = Some((ShardId::of(&self.sender, self.shards), action.record));
-        let tracking = action.is_tracked.map(|_| Tracking { is_on_clear, cause });
+        let may_repeat = action.may_repeat;
+        let tracking = action.is_tracked.map(|_| Tracking { is_on_clear, cause, may_repeat });
         Deed { rule: &self.rule, command, desired: action.desired.as_ref(), tracking }
     }
 }
@@ -458,6 +460,7 @@ impl Cause<'_> {
             generation: None,
             is_tracked: None,
             is_paced: None,
+            may_repeat: None,
         };
         for target in held.ids().filter(|target| !has(kept, target)) {
             let request = ActionRequest::Clear(Box::new(nothing.clone()));

@@ -84,6 +84,9 @@ pub enum Verdict {
     /// The action that waits rests on a stale sample. Reports that once, and the action keeps waiting.
     #[n(260)]
     Withhold,
+    /// Like `Escalate`, for an alarm that has returned.
+    #[n(330)]
+    EscalateReturned(#[n(0)] Severity),
 }
 
 /// The content of an alarm of the hub itself.
@@ -138,6 +141,9 @@ pub struct Gather {
     /// Has no effect unless its revision is the next one.
     #[n(3)]
     pub common: Common,
+    /// The rule's condition, without values. Only a new alarm takes it.
+    #[n(4)]
+    pub evidence: Option<Box<Evidence>>,
 }
 
 /// The content of an alarm, and what the rule does to the device.
@@ -202,6 +208,16 @@ pub struct HandleAlarm {
 }
 
 impl Verdict {
+    fn needs_third_level(&self) -> bool {
+        if let Self::Act(raise) | Self::ActOnClear(raise) = self {
+            raise.is_ending() || raise.plan.as_ref().is_some_and(|it| it.may_repeat.is_some())
+        } else if let Self::Gather(gather) = self {
+            gather.evidence.is_some()
+        } else {
+            matches!(self, Self::EscalateReturned(_))
+        }
+    }
+
     fn needs_second_level(&self) -> bool {
         if let Self::Raise(raise) | Self::RaiseLate(raise, ..) = self {
             raise.evidence.is_some() || raise.unseen_since.is_some() || raise.is_tracked()
@@ -219,6 +235,9 @@ impl Operation for Decide {
     type Answer = ();
 
     fn level(&self) -> FeatureLevel {
+        if self.verdict.needs_third_level() {
+            return FeatureLevel::THIRD;
+        }
         if self.verdict.needs_second_level() { FeatureLevel::SECOND } else { Self::LEVEL }
     }
 
@@ -290,7 +309,7 @@ impl Decide {
             Verdict::ClearLate(at) => alarm.end(self.cause, *at),
             Verdict::Act(raise)
                 if alarm.response == Response::Waiting
-                    && !alarm.is_delayed(subject.at)
+                    && (raise.is_ending() || !alarm.is_delayed(subject.at))
                     && !raise.is_paused(subject)
                     && !raise.only_latches() =>
             {
@@ -319,6 +338,7 @@ impl Decide {
             | Verdict::RaiseLate(..)
             | Verdict::ActOnClear(_)
             | Verdict::Withhold
+            | Verdict::EscalateReturned(_)
             | Verdict::Record(_) => return None,
         };
         Some((step, alarm))
@@ -335,6 +355,9 @@ impl Decide {
             let mut alarm = pending(known)?;
             subject.forgo_on_clear(&mut alarm, reason != NO_LONGER_APPLIES);
             Some((None, alarm))
+        } else if let Verdict::EscalateReturned(severity) = self.verdict {
+            let mut alarm = known?;
+            Some((Some(alarm.escalate(severity)?), alarm))
         } else {
             self.raise(known.as_ref(), subject)
         }
@@ -349,7 +372,7 @@ impl Decide {
     }
 
     fn gather(&self, gather: &Gather, known: Option<Alarm>, at: LogTime) -> Changed {
-        let Gather { severity, text, advice, common } = gather.clone();
+        let Gather { severity, text, advice, common, evidence } = gather.clone();
         let revision = known.as_ref().and_then(Alarm::common).map_or(0, |known| known.revision);
         if common.revision != revision.wrapping_add(1) {
             return None;
@@ -358,7 +381,7 @@ impl Decide {
             None if common.count == 0 => return None,
             None => {
                 let new = Alarm::new(&self.rule, self.origin, severity, at);
-                (Some(Step::Raised), Alarm { text, advice, ..new })
+                (Some(Step::Raised), Alarm { text, advice, evidence, ..new })
             }
             Some(mut known) if common.count == 0 => (known.withdraw(&text, self.cause, at), known),
             Some(known) => (known.is_open().then_some(Step::Updated), Alarm { text, ..known }),

@@ -31,7 +31,7 @@ mod tests;
 mod undelete;
 mod uploads;
 
-pub use actions::{FollowUp, FollowUpStep, GiveUpWrite, PACE, Repeat};
+pub use actions::{FollowUp, FollowUpStep, GiveUpCommand, GiveUpWrite, PACE, Repeat};
 pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Trouble, Verdict};
 pub use assets::KeepAsset;
 pub(crate) use assets::spare_asset;
@@ -257,6 +257,7 @@ operations! {
     246 => KeepAsset(KeepAsset),
     271 => GiveUpWrite(GiveUpWrite),
     272 => FollowUp(FollowUp),
+    330 => GiveUpCommand(GiveUpCommand),
 }
 
 /// The answer of an operation, as one variant of [`Done`].

@@ -40,6 +40,7 @@ impl Control {
             command: deed.command.map(|it| it.id.clone()),
             version: deed.desired.map(|_| subject.twin().desired.version),
             progress: if self.is_in_doubt() { Progress::InDoubt } else { Progress::Sent },
+            may_repeat: tracking.may_repeat,
         }));
         ActionResult::Pending
     }
@@ -128,7 +129,7 @@ impl Cause<'_> {
     fn conclude_failure(self, reason: String, is_missed: bool, subject: &mut Subject<'_>) {
         let failed = self.control(subject, |control, _| {
             let tracked = control.tracked.as_mut()?;
-            let may_repeat = is_missed && !tracked.is_on_clear;
+            let may_repeat = is_missed && (!tracked.is_on_clear || tracked.may_repeat.is_some());
             tracked.progress = if may_repeat { Progress::Missed } else { Progress::Failed };
             Some(tracked.clone())
         });

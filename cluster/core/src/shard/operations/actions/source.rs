@@ -36,13 +36,19 @@ impl Raise {
 
     fn deed<'a>(&'a self, cause: Cause<'a>, is_on_clear: bool) -> Deed<'a> {
         let (command, desired) = (self.command.as_deref(), self.desired.as_ref());
-        let tracking = self.is_tracked().then_some(super::Tracking { is_on_clear, cause: None });
+        let may_repeat = self.plan.as_ref().and_then(|plan| plan.may_repeat);
+        let tracking = super::Tracking { is_on_clear, cause: None, may_repeat };
+        let tracking = self.is_tracked().then_some(tracking);
         Deed { rule: cause.rule, command, desired, tracking }
     }
 
     /// Whether it needs the second feature level.
     pub(crate) fn is_tracked(&self) -> bool {
         self.plan.as_ref().is_some_and(|plan| plan.is_tracked.is_some())
+    }
+
+    pub(in crate::shard::operations) fn is_ending(&self) -> bool {
+        self.plan.as_ref().is_some_and(|plan| plan.is_ending.is_some())
     }
 
     /// Latches the targets for a raise that does not act. Otherwise the end of another source's alarm would run `onClear`.
@@ -156,7 +162,7 @@ impl Raise {
         Some(Response::Waiting)
     }
 
-    /// Beyond the default budget, an action waits until ten seconds after the last such one.
+    /// Beyond the default budget, an action waits until ten seconds after the last such one, or until its alarm ends.
     fn pace(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) -> Option<Response> {
         let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
         if alarm.delayed_until.is_none() {
@@ -166,7 +172,8 @@ impl Raise {
             cause.report_switching(super::PACED, subject);
         }
         let due = cause.control(subject, |control, subject| {
-            (!control.spend(super::PACE, subject.at)).then_some(control.spent_until)
+            let is_due = control.spend(super::PACE, subject.at) || self.is_ending();
+            (!is_due).then_some(control.spent_until)
         })?;
         alarm.delayed_until = Some(due);
         Some(Response::Waiting)
@@ -355,6 +362,7 @@ impl Raise {
             generation: None,
             is_tracked: plan.is_tracked,
             is_paced: plan.is_paced,
+            may_repeat: plan.may_repeat,
         }
     }
 }

@@ -160,9 +160,7 @@ impl Station {
             }),
             has_on_clear: true,
             ttl_ms: 9_000,
-            trigger: None,
-            is_tracked: None,
-            is_paced: None,
+            ..ActionPlan::default()
         };
         Raise {
             severity: Severity::Low,

@@ -9,12 +9,13 @@ use super::{Cause, Deed, Tracking};
 use crate::alarm::{Alarm, PendingClear, Response, Severity, Step};
 use crate::command::NewCommand;
 use crate::document::{Object, Value};
-use crate::ids::{Etag, LogTime, Version};
+use crate::ids::{CommandId, Etag, LogTime, Version};
 use crate::level::FeatureLevel;
+use crate::mailbox::Remark;
 use crate::operations::{Activity, Facts, Mail, Operation, properties};
 use crate::refusal::Refusal;
 use crate::shard::action::{ActionRecord, ActionResult};
-use crate::shard::tracked::{GIVEN_UP, Progress, Tracked};
+use crate::shard::tracked::{GIVEN_UP, Progress, Tracked, WAS_DISABLED};
 use crate::subject::Subject;
 
 /// The alarm for a write that no rule has made. No rule can have this name.
@@ -36,6 +37,16 @@ pub struct GiveUpWrite {
     pub reason: String,
 }
 
+/// Ends a command that its unit will not get, with an alarm.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct GiveUpCommand {
+    #[n(0)]
+    pub command: CommandId,
+    /// False: it is about to expire.
+    #[n(1)]
+    pub was_disabled: bool,
+}
+
 /// The next step for the action that a rule has sent at a time.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct FollowUp {
@@ -54,7 +65,7 @@ pub enum FollowUpStep {
     /// Raises the alarm of a failed action. The action keeps waiting.
     #[n(0)]
     ReportDelay,
-    /// The device has missed it, and the rule's condition still holds.
+    /// The device has missed it, and the rule still calls for it.
     #[n(1)]
     Repeat(#[n(0)] Box<Repeat>),
     /// The device has missed it, and the rule does not call for it any more.
@@ -62,7 +73,7 @@ pub enum FollowUpStep {
     Forgo,
 }
 
-/// The rule's present action at a raise.
+/// The rule's present action at a raise, or its `onClear` if that was missed.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct Repeat {
     #[n(0)]
@@ -110,18 +121,45 @@ impl Operation for GiveUpWrite {
         if subject.controls().any(|it| it.tracked.as_deref().is_some_and(is_of_rule)) {
             return Ok(());
         }
-        let open = subject.alarm(LOST_WRITE).filter(|it| it.is_open()).cloned();
-        let step = if open.is_some() { Step::Updated } else { Step::Raised };
-        let alarm = open.unwrap_or_else(|| Alarm {
-            is_active: false,
-            cause: subject.stream.next,
-            ..Alarm::new(LOST_WRITE, Etag::default(), Severity::High, subject.at)
-        });
-        let text = format!("{} was not set: {}", self.name, self.reason);
-        let advice = "Check the machine, and set the value again if it is still needed.".to_owned();
-        subject.store(Some(step), Alarm { text, advice, ..alarm });
+        report_lost_write(format!("{} was not set: {}", self.name, self.reason), subject);
         Ok(())
     }
+}
+
+impl Operation for GiveUpCommand {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = FeatureLevel::THIRD;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { alarms: true, mail: Mail::All, frees_room: true, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        // Its end fails the action of a rule, which has its own alarm.
+        let is_of_rule =
+            subject.controls().any(|it| it.awaited.as_ref().is_some_and(|it| it.1 == self.command));
+        let remark = self.was_disabled.then(|| Remark::Reason(WAS_DISABLED.to_owned()));
+        let has_ended =
+            subject.mail(|mailbox| Ok(mailbox.give_up(&self.command, remark.as_ref())))?;
+        if has_ended && !is_of_rule {
+            let reason = if self.was_disabled { WAS_DISABLED } else { "it has expired" };
+            report_lost_write(format!("a command was not sent: {reason}"), subject);
+        }
+        Ok(())
+    }
+}
+
+fn report_lost_write(text: String, subject: &mut Subject<'_>) {
+    let open = subject.alarm(LOST_WRITE).filter(|it| it.is_open()).cloned();
+    let step = if open.is_some() { Step::Updated } else { Step::Raised };
+    let alarm = open.unwrap_or_else(|| Alarm {
+        is_active: false,
+        cause: subject.stream.next,
+        ..Alarm::new(LOST_WRITE, Etag::default(), Severity::High, subject.at)
+    });
+    let advice = "Check the machine, and set the value again if it is still needed.".to_owned();
+    subject.store(Some(step), Alarm { text, advice, ..alarm });
 }
 
 impl Operation for FollowUp {
@@ -179,17 +217,28 @@ impl Repeat {
     fn perform(&self, cause: Cause<'_>, missed: &Tracked, subject: &mut Subject<'_>) {
         let own = subject.alarm(cause.rule).filter(|it| it.origin == cause.origin && it.is_active);
         let own = own.filter(|_| missed.cause.is_none()).cloned();
-        if missed.cause.is_none() && own.is_none() {
+        let Tracked { is_on_clear, may_repeat, .. } = *missed;
+        let is_called_for = if is_on_clear {
+            let is_latched =
+                subject.controls().any(|it| it.origin == cause.origin && it.is_latched());
+            own.is_none() && !is_latched
+        } else {
+            missed.cause.is_some() || own.is_some()
+        };
+        if !is_called_for {
             return;
         }
         let deed = Deed {
             rule: cause.rule,
             command: self.command.as_ref(),
             desired: self.desired.as_ref(),
-            tracking: Some(Tracking { is_on_clear: false, cause: missed.cause }),
+            tracking: Some(Tracking { is_on_clear, cause: missed.cause, may_repeat }),
         };
         let is_pending = own.as_ref().is_some_and(|it| it.pending_clear.is_some());
         let (has_acted, result) = cause.control(subject, |control, subject| {
+            if is_on_clear {
+                return control.perform(deed, subject);
+            }
             let (has_acted, result) = control.raise(deed, is_pending || control.has_acted, subject);
             control.has_acted |= has_acted && control.is_latched();
             (has_acted, result)
@@ -202,7 +251,7 @@ impl Repeat {
                 cause.correct_response(Response::Done, subject);
             }
         }
-        let record = cause.record(false, result, self.command.as_ref());
+        let record = cause.record(is_on_clear, result, self.command.as_ref());
         cause.conclude(ActionRecord { cause: missed.cause, ..record }, subject);
     }
 }

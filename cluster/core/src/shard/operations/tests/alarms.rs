@@ -124,7 +124,8 @@ fn the_alarm_of_a_group_follows_its_revisions_and_ends_with_its_last_device() {
     let common = |revision, count| Common { revision, count, devices: Vec::new(), unnamed: None };
     let gather = |revision, count, text: &str| {
         let (Raise { severity, advice, .. }, text) = (raise(), text.to_owned());
-        let gather = Gather { severity, text, advice, common: common(revision, count) };
+        let gather =
+            Gather { severity, text, advice, common: common(revision, count), evidence: None };
         decide(0, Verdict::Gather(Box::new(gather)))
     };
     assert_eq!(shard.steps(gather(1, 0, "None")), []);

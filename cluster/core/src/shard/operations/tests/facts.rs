@@ -163,6 +163,7 @@ fn rules_load_the_alarms_and_what_their_actions_change() {
         generation: None,
         is_tracked: None,
         is_paced: None,
+        may_repeat: None,
     };
     let action = RemoteAction {
         rule: rule(),

@@ -244,7 +244,7 @@ fn a_write_that_has_waited_for_a_minute_raises_an_alarm_and_can_still_be_confirm
 }
 
 #[test]
-fn a_raise_that_was_given_up_is_repeated_once_and_its_on_clear_never() {
+fn a_raise_that_was_given_up_is_repeated_once_and_an_on_clear_of_the_second_level_never() {
     let mut station = Station::offline("tank pump");
     station.raise_with("tank", with_patch);
     let sent = station.at;
@@ -320,5 +320,54 @@ fn the_sources_of_a_target_share_only_a_written_budget() {
             });
         }
         assert_eq!(station.log.iter().filter(|it| *it == "stop sent").count(), sent);
+    }
+}
+
+#[test]
+fn an_on_clear_that_was_given_up_is_repeated_once_unless_an_alarm_has_returned() {
+    for (source, has_returned) in [("tank", false), ("tank", true), ("pump", false), ("pump", true)]
+    {
+        let mut station = Station::offline("tank pump");
+        let act = |raise: &mut Raise| {
+            with_patch(raise);
+            let plan = raise.plan.as_mut().expect("a plan");
+            plan.targets.take_if(|_| source == "pump");
+            plan.may_repeat = Some(true);
+        };
+        station.raise_with(source, act);
+        station.clear_with(source, act);
+        let sent = station.at;
+        station.give_up();
+        station.at = sent.plus_ms(1);
+        if has_returned {
+            station.raise_with(source, |raise| {
+                act(raise);
+                raise.is_halted = true;
+            });
+        }
+        station.repeat(sent);
+        station.repeat(sent);
+        let expected = ["stop sent", "start sent", "start failed", "start sent"];
+        assert_eq!(station.log, expected[..4 - usize::from(has_returned)], "{source}");
+    }
+}
+
+#[test]
+fn a_command_that_is_given_up_raises_one_alarm_and_that_of_a_rule_is_missed() {
+    for (is_of_rule, was_disabled) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut station = Station::offline("tank pump");
+        if is_of_rule {
+            station.raise_with("tank", with_command);
+        } else {
+            let command = station.action().command.expect("a command");
+            station.apply("pump", command);
+        }
+        let request = GiveUpCommand { command: "c1".parse().expect("a legal id"), was_disabled };
+        station.apply("pump", request.clone());
+        station.apply("pump", request);
+        let alarms: Vec<_> = station.pump().alarms.as_ref().expect("alarms").keys().collect();
+        assert_eq!(alarms, [if is_of_rule { "full:@action" } else { "modbus:write" }]);
+        let progress = station.tracked().map(|it| it.progress);
+        assert_eq!((station.waiting(), progress), (0, is_of_rule.then_some(Progress::Missed)));
     }
 }
