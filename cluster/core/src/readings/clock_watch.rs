@@ -12,6 +12,8 @@ use crate::ids::LogTime;
 const STEP_MS: u64 = 10_000;
 /// A clock is wrong when it has not outrun its arrivals for this long. One pause counts for at most half of it.
 const PROOF_MS: u64 = 60_000;
+/// After this pause, one single sample is the proof if it has advanced by just as much. No upload pauses so exactly.
+const RARE_MS: u64 = 5 * 60_000;
 
 /// The newest time that a message claims, and its arrival.
 type Point = (LogTime, LogTime);
@@ -54,12 +56,12 @@ pub struct ClockWatch {
 }
 
 impl ClockWatch {
-    /// Continues from a stored reading, if that was taken for one of a wrong clock and these claims follow from it.
+    /// Continues from a stored reading. If its clock was wrong, it stays so unless these claims outrun their arrival.
     pub fn resumed(stored: Clock, claims: &Claims, now: LogTime) -> Option<Self> {
         let last = (stored.claimed?, stored.received);
         let is_wrong = stored.source == TimeSource::Received
             && Pace::between(last, (claims.last, now)) != Pace::Outruns;
-        is_wrong.then(|| Self { last: Some(last), is_wrong, ..Self::default() })
+        Some(Self { last: Some(last), is_wrong, ..Self::default() })
     }
 
     /// Takes the next message. `digest`: a hash of its body. `None`: its samples count at the arrival.
@@ -72,7 +74,9 @@ impl ClockWatch {
         self.reference.take_if(|it| claims.last < it.0 || measured(*it) > now.plus_ms(LATE_MS));
         match last {
             None => *self = Self { last: Some(point), ..Self::default() },
-            Some(last) if now.since_ms(last.1) >= STEP_MS && !is_resent => self.step(last, point),
+            Some(last) if now.since_ms(last.1) >= STEP_MS && !is_resent => {
+                self.step(last, point, claims.first == claims.last)
+            }
             Some(_) => {}
         }
         self.digest = digest;
@@ -82,9 +86,11 @@ impl ClockWatch {
         claims.moved(self.reference.map(measured).filter(|end| now.since_ms(*end) > LATE_MS), now)
     }
 
-    fn step(&mut self, last: Point, point: Point) {
-        let (pace, step_ms) = (Pace::between(last, point), point.1.since_ms(last.1));
-        let step_ms = step_ms.min(PROOF_MS / 2);
+    fn step(&mut self, last: Point, point: Point, is_single: bool) {
+        let (pace, pause_ms) = (Pace::between(last, point), point.1.since_ms(last.1));
+        let is_exact = point.0.since_ms(last.0).abs_diff(pause_ms) <= 2_000 + pause_ms / 200;
+        let is_proof = is_single && is_exact && pause_ms >= RARE_MS;
+        let step_ms = if is_proof { PROOF_MS } else { pause_ms.min(PROOF_MS / 2) };
         self.last = Some(point);
         self.steady_ms = if pace == Pace::Outruns { 0 } else { self.steady_ms + step_ms };
         self.broken_ms = if pace == Pace::Broken { self.broken_ms + step_ms } else { 0 };

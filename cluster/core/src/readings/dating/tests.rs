@@ -55,6 +55,15 @@ fn old_dates_count_at_their_arrival_after_a_minute_unless_they_outrun_it() {
 }
 
 #[test]
+fn the_second_message_of_a_sleeper_shows_its_wrong_clock_and_a_resumed_upload_does_not() {
+    for (advance, age) in [(3_610, 0), (60, 100 * DAY + 3_540)] {
+        let mut watch = ClockWatch::default();
+        assert_eq!(ages(&mut watch, &[OLD], NOW), [100 * DAY]);
+        assert_eq!(ages(&mut watch, &[OLD + advance], NOW + 3_600), [age]);
+    }
+}
+
+#[test]
 fn a_batch_that_is_sent_again_stays_at_its_dates() {
     let mut watch = ClockWatch::default();
     for later in [0, 60, 120, 180] {
