@@ -56,6 +56,7 @@ impl RunIndex {
         for (first, run) in runs::of_chunk(chunk) {
             writes.extend(late::write_import(self.shard, first, run));
             let entry = runs::entry(chunk, first, run);
+            writes.extend(late::write_old(self.shard, &entry));
             if let Some(measured) = entry.measured {
                 let (offsets, earliest_ms) = late.get_or_insert((first..first, u64::MAX));
                 offsets.end = first.plus(entry.count);

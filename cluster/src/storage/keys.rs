@@ -39,6 +39,7 @@
 //! | `StreamNote` | `0x00`, offset | offsets of a chunk that may be late, and a bound for their times |
 //! | `StreamNote` | `0x01`, device id | a reused id, and the offsets of its former devices |
 //! | `StreamNote` | `0x02`, offset | the offset and the bytes of an unsealed import |
+//! | `StreamNote` | `0x03` | when telemetry with samples of old dates has last arrived |
 //! | `StreamNote` | `0x10`, device id, `0x00`; `0x11` for all devices | the periods whose samples retention has deleted |
 //! | `StreamNote` | `0x12`, hash of a sender | the hash, and the retention boundary of its rollups |
 //! | `StreamNote` | `0x13` | the offsets and days of the files of rollups that were given up |

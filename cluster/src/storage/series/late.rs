@@ -6,18 +6,23 @@
 use std::ops::Range;
 
 use drover_core::ids::{LogTime, Offset, ShardId};
-use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
+use drover_core::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX, LATE_MS};
+use drover_core::readings::rollup::DAY_MS;
 use drover_proto::record;
 
 use super::segments::Segment;
 use super::stream::{self, View, between_truncations};
+use crate::storage::records::state::decoded;
 use crate::storage::scan::for_each;
 use crate::storage::{Error, Storage, Table, Write, keys};
+use crate::wire::record::{decode, encode};
 
 /// Ranges with fewer offsets between them are joined: reading those costs less than another request.
 const GAP_MIN: u64 = 256;
 /// Beyond this many ranges, the last one grows.
 const RANGES_MAX: usize = 4_096;
+/// The bounds of telemetry begin earlier than this before its arrival only if it has samples that kept their old dates.
+const OLD_MS: u64 = BEHIND_MS_MAX + 2 * DAY_MS;
 
 /// The keys of the list, for chunks that begin at these offsets.
 pub(super) fn keys(shard: ShardId, offsets: Range<Offset>) -> Range<Vec<u8>> {
@@ -33,6 +38,34 @@ pub(crate) fn write(shard: ShardId, offsets: Range<Offset>, earliest_ms: u64) ->
     let value =
         [offsets.start.get(), offsets.end.get(), earliest_ms].map(u64::to_be_bytes).concat();
     Write::Put { table: Table::StreamNote, key: key(shard, offsets.start), value: value.into() }
+}
+
+fn old_key(shard: ShardId) -> Vec<u8> {
+    keys::with(shard, &[&[3]])
+}
+
+/// Notes the arrival of a run, if it is telemetry with old samples.
+pub(crate) fn write_old(shard: ShardId, run: &record::HistoryRun) -> Option<Write> {
+    let at = LogTime::new(run.at_ms);
+    let is_old = at.since_ms(LogTime::new(run.measured?.earliest_ms)) > OLD_MS;
+    (is_old && run.source() == record::Source::Telemetry)
+        .then(|| Write::set(Table::StreamNote, old_key(shard), Some(encode(&at))))
+}
+
+/// All telemetry with samples from before `time` has arrived before the result. `now`: the stream's time.
+pub(super) fn arrived_before(
+    storage: &dyn Storage,
+    shard: ShardId,
+    time: LogTime,
+    now: LogTime,
+) -> Result<LogTime, Error> {
+    let usual = time.plus_ms(OLD_MS);
+    if usual > now {
+        return Ok(usual);
+    }
+    let Some(value) = storage.get(Table::StreamNote, &old_key(shard))? else { return Ok(usual) };
+    let last: LogTime = decoded("the arrival of old samples", decode(value))?;
+    Ok(usual.max(last.next()))
 }
 
 /// The keys of the list of imports, for runs that begin at these offsets.

@@ -10,6 +10,7 @@ use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
 use drover_proto::record;
 
+use super::late;
 use super::runs::{Listing, place};
 use super::segments::index::{self, Walk};
 use super::segments::{Segment, overlaps};
@@ -149,8 +150,12 @@ impl<'a> Runs<'a> {
         wanted: Wanted<'a>,
     ) -> Result<Self, Error> {
         let (View { stream, sealed }, Wanted { source, times, from, .. }) = (view, &wanted);
-        // A sample may arrive any time later.
-        let (start, end) = (times.start.minus_ms(AHEAD_MS_MAX), LogTime::new(u64::MAX));
+        let start = times.start.minus_ms(AHEAD_MS_MAX);
+        let end = if *source == Source::Imports || !stream.regressions.is_empty() {
+            LogTime::new(u64::MAX)
+        } else {
+            late::arrived_before(storage, shard, times.end, stream.at)?
+        };
         let (mut offsets, mut left) = (Range::default(), None);
         if !times.is_empty() {
             let since = earliest_stamp(storage, shard, stream, sealed.until.max(*from))?.max(start);
