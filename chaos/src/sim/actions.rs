@@ -17,7 +17,7 @@ use crate::promises::p9_actions::{self, Actions, Arrival, Item};
 
 pub(super) const RULE: &str = "valve";
 /// The actions of the last moments of a run may still be on their way. Healing takes longer, so all faults are older.
-const ON_THE_WAY_MS: u64 = 8_000;
+pub(super) const ON_THE_WAY_MS: u64 = 8_000;
 
 pub(super) fn target(plan: &Plan, source: &DeviceId) -> DeviceId {
     let shard = |id: &DeviceId| ShardId::of(id, plan.shard_count());

@@ -92,19 +92,19 @@ fn item(stored: &StoredMessage, newest_ms: &mut u64) -> Option<Item> {
 pub(super) fn check(streams: &BTreeMap<u32, Vec<StoredMessage>>) -> (u64, Vec<Violation>) {
     let all = || streams.values().flatten();
     let end = all().map(|it| it.at).max().unwrap_or_default();
-    let (mut actions, mut violations) = (0, Vec::new());
-    for device in [TANK, ROOM] {
+    let (mut switches, mut violations) = (0, Vec::new());
+    for (device, settled_ms) in [(TANK, SETTLED_MS), (ROOM, actions::ON_THE_WAY_MS)] {
         let (mut items, mut newest_ms, mut is_settled) = (Vec::new(), 0, true);
         for stored in all().filter(|it| it.device.as_str() == device) {
             let Some(item) = item(stored, &mut newest_ms) else { continue };
             if let Item::Action(_) = item {
-                actions += 1;
+                switches += 1;
             } else {
-                is_settled = stored.at.plus_ms(SETTLED_MS) < end;
+                is_settled = stored.at.plus_ms(settled_ms) < end;
             }
             items.push(item);
         }
         violations.extend(p9_present::check(device, &items, is_settled));
     }
-    (actions, violations)
+    (switches, violations)
 }

@@ -333,12 +333,9 @@ fn check_plant(
 ) -> Vec<Violation> {
     let (mut found, checks) = (actions::check(plan, source, streams), &mut history.counts.checks);
     checks.actions = found.arrived;
-    // While the hub's time is wrong, the stamps do not tell which samples are stale.
-    if plan.wrong_clock.is_none() {
-        let (switches, violations) = super::present::check(streams);
-        checks.switches = switches;
-        found.violations.extend(violations);
-    }
+    let (switches, violations) = super::present::check(streams);
+    checks.switches = switches;
+    found.violations.extend(violations);
     for sum in assets::sums(streams) {
         checks.asset_results += sum.results.len() as u64;
         checks.gaps_filled += sum.filled();

@@ -54,6 +54,8 @@ named! {
         RelayedTwice = "relayed-twice",
         /// The shard of a target carries out a rule's action again that it has already received (P9).
         ActionTwice = "action-twice",
+        /// A rule acts on a sample that is older than `staleAfter` (P12).
+        StaleActs = "stale-acts",
         /// The progress of an asset is not saved together with its results.
         AssetsApart = "assets-apart",
         /// A retained message is not replaced by a newer one.

@@ -1,6 +1,7 @@
 //! `for` assumes that its condition holds until a sample says otherwise. That raises an alarm, but an expired value moves no machine.
 
 use super::Instance;
+use crate::mutants::{Mutation, is_planted};
 use crate::query::window::Moment;
 use crate::rules::version::Version;
 
@@ -15,7 +16,7 @@ impl Instance {
                 None => rule.when.rests_on_expired(of_when, is_raise, moment),
             }
         };
-        self.lacks_evidence(rule, moment)
+        self.lacks_evidence(rule, moment) && !is_planted(Mutation::StaleActs)
             || version.reads_samples && rule.acts() && rests_on_expired()
     }
 }
