@@ -9,7 +9,7 @@ use drover_tests::nodes::{Layout, Nodes, program};
 use drover_tests::{needs, programs, service_sdks, until};
 use serde_json::json;
 
-use crate::restored::{back_up, restored, resume};
+use crate::restored::{back_up, recover_first, restored, resume, until_replicated};
 use crate::rules;
 
 /// The servers listen at 127.0.0.2. The second network contains the link-local addresses.
@@ -127,5 +127,23 @@ async fn a_split_an_erasure_a_restore_and_a_deletion_end_no_polling_and_repeat_n
     until("the write that waited", async || machine.record().writes, |it| *it == [10, 20]).await;
     nodes.drover(0, &["devices", "delete", &unit]).await?;
     assert_eq!(writes_after_polls(&nodes, &machine, &unit).await, [10, 20], "it is created again");
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_recovered_hub_polls_and_writes_nothing_until_it_is_resumed() -> Result<()> {
+    let mut nodes = Nodes::start_in(3, Layout { shards: 1, groups: 1 }, &[NETWORKS]).await?;
+    let machine = Machine::start(Ipv4Addr::new(127, 0, 0, 2).into()).await?;
+    for (kind, document) in machine.definitions("plc") {
+        nodes.drover(0, &["definitions", "put", kind, "plc", &document.to_string()]).await?;
+    }
+    assert!(writes_after_polls(&nodes, &machine, "plc~unit").await.is_empty());
+    until_replicated(&nodes).await;
+    recover_first(&mut nodes, &[0, 1, 2]).await?;
+    nodes.admin(0)?.patch_desired("plc~unit", &json!({ "limit": 20 })).await?;
+    assert!(writes_after_polls(&nodes, &machine, "plc~unit").await.is_empty());
+    resume(&nodes, 0).await?;
+    until("the write that waited", async || machine.record().writes, |it| *it == [20]).await;
     Ok(())
 }

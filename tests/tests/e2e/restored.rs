@@ -245,7 +245,7 @@ async fn check_work_waits(nodes: &Nodes) -> Result<()> {
     Ok(())
 }
 
-async fn until_replicated(nodes: &Nodes) {
+pub(crate) async fn until_replicated(nodes: &Nodes) {
     until_ok("all replicas to have everything", async || {
         let shards = nodes.admin(0)?.status().await?.shards;
         ensure!(shards.iter().flat_map(|it| &it.replicas).all(|it| it.lag.unwrap_or(0) == 0));
@@ -255,7 +255,7 @@ async fn until_replicated(nodes: &Nodes) {
 }
 
 /// Kills these nodes, and lets the first node continue alone. Unlike a restored hub, it admits devices while it is paused.
-async fn recover_first(nodes: &mut Nodes, running: &[usize]) -> Result<()> {
+pub(crate) async fn recover_first(nodes: &mut Nodes, running: &[usize]) -> Result<()> {
     for node in running {
         nodes.kill(*node)?;
     }
