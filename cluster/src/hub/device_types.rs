@@ -162,7 +162,9 @@ impl Cluster {
                 && let Some((violated, problems)) =
                     ranges.check(&content.samples(now, Source::Telemetry))
             {
+                let results = formulas.and_then(|(it, _)| ranges::results(&violated, it));
                 content.system.push((ranges::PROPERTY.to_owned(), Some(violated)));
+                content.system.extend(results.map(|it| (ranges::RESULTS.to_owned(), Some(it))));
                 for problem in problems {
                     note(&problem);
                 }
@@ -215,8 +217,12 @@ impl Cluster {
             now,
             &mut room_bytes,
         );
-        let mut all = Vec::new();
-        for sample in content.samples(now, Source::Telemetry) {
+        let (mut all, mut samples) = (Vec::new(), content.samples(now, Source::Telemetry));
+        if let Some((violated, _)) = kind.ranges.as_ref().and_then(|it| it.check(&samples)) {
+            let results = ranges::results(&violated, formulas);
+            ranges::apply(&violated, results.as_deref(), &mut samples, &mut |_, _, _| {});
+        }
+        for sample in samples {
             let Value::Object(mut values) = sample.values else { continue };
             values.retain(|key, _| formulas.names().any(|name| name == key));
             all.push(Value::Object(values));

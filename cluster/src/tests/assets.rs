@@ -164,7 +164,7 @@ async fn later_values_of_an_asset_lack_a_deleted_reading() {
     };
     assert_eq!(last_sum().await, "902");
     let (name, times) = ("p".to_owned(), from..cluster.now());
-    let selection = Selection { name, times, below: None, above: None };
+    let selection = Selection { name, times, ..Selection::default() };
     Box::pin(cluster.delete_readings(&id("b"), selection)).await.expect("deleted");
     assert_eq!(last_sum().await, "4");
 }

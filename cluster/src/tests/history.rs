@@ -26,7 +26,7 @@ use crate::storage::engine::files::Found;
 use crate::storage::records::state;
 use crate::storage::series::occupancy::Meter;
 use crate::storage::series::segments::{Segment, sealed_until};
-use crate::storage::series::{erasure, manifest};
+use crate::storage::series::{erasure, manifest, rollups};
 use crate::storage::{Order, ScanLimit, Table, keys};
 use crate::wire::history::{FileKind, FileName, HistoryFile};
 use crate::wire::message::{Content, samples};
@@ -576,7 +576,7 @@ async fn a_correction_outlives_its_messages_and_then_only_whole_hours_can_be_del
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     let ([first, second, _], file) = three_sealed_samples(&nodes).await;
     let selection =
-        Selection { name: "t".to_owned(), times: first..second, below: None, above: None };
+        Selection { name: "t".to_owned(), times: first..second, ..Selection::default() };
     let delete = async |selection| Box::pin(cluster.delete_readings(&pump, selection)).await;
     let done = delete(selection.clone()).await.expect("deleted");
     assert_eq!((done.deleted, done.is_pending), (1, false));
@@ -590,7 +590,11 @@ async fn a_correction_outlives_its_messages_and_then_only_whole_hours_can_be_del
         assert!(refusal.contains("only whole hours"), "{refusal}");
     }
     let id = delete(hours).await.expect("deleted").id.expect("it had readings");
-    assert!(all_hours(cluster, &pump).await.is_empty());
+    let entries = all_hours(cluster, &pump).await;
+    let [Entry::Day(_, day)] = &entries[..] else { panic!("{entries:?}") };
+    let omitted = day.omitted.as_ref().expect("the hour says so").by_hour();
+    assert_eq!(omitted.into_values().flatten().collect::<Vec<_>>(), ["t was deleted"]);
+    assert_eq!(day.names().count(), 0);
     Box::pin(cluster.undo_correction(&pump, id)).await.expect_err("nothing can bring them back");
     cluster.erase(&pump).await.expect("erased");
     assert_eq!(cluster.corrections(&pump).await.expect("listed").0, []);
@@ -605,10 +609,43 @@ async fn corrections_of_a_name_without_rollups_leave_those_of_the_others() {
     send(cluster, &pump, &[body]).await;
     until_sealed(&nodes, shard(cluster, &pump)).await;
     for value in ["2", "3"] {
-        Box::pin(cluster.set_reading(&pump, "t", cluster.now(), value)).await.expect("set");
+        Box::pin(cluster.set_reading(&pump, "t", cluster.now(), value, None)).await.expect("set");
     }
-    let entries = all_hours(cluster, &pump).await;
-    assert!(matches!(&entries[..], [Entry::Day(_, day)] if day.names().count() == 256));
+    let (storage, shard) = (&*cluster.shared.storage, shard(cluster, &pump));
+    let days = rollups::some(storage, shard, &pump, &EVER, Order::Ascending, 9).expect("readable");
+    assert!(matches!(&days[..], [stored] if stored.day.names().count() == 256));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_without_rollups_keeps_its_latest_value_and_its_chart_tells_a_loss() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let shard = shard(cluster, &pump);
+    create(cluster, &pump).await;
+    let wide = format!(r#"{{"a":[{0}],"b":[{0}],"t":1}}"#, ["1"; 128].join(","));
+    send(cluster, &pump, &[wide, r#"{"t":900}"#.to_owned(), r#"{"u":1}"#.to_owned()]).await;
+    until_sealed(&nodes, shard).await;
+    let latest = async || {
+        let all = cluster.newest_readings(&pump).await.expect("listed");
+        all.into_iter().find(|it| it.name == "t").map(|it| it.value)
+    };
+    assert_eq!(latest().await, Some(Value::Integer(900)));
+    let names =
+        |entry: &Entry| if let Entry::Day(_, day) = entry { day.names().count() } else { 0 };
+    assert_eq!(all_hours(cluster, &pump).await.iter().map(names).sum::<usize>(), 258);
+
+    let (name, times) = ("t".to_owned(), START.minus_ms(1_000)..cluster.now().plus_ms(1));
+    let spike = Selection { name, times, above: Some(1.0), ..Selection::default() };
+    assert_eq!(
+        Box::pin(cluster.delete_readings(&pump, spike.clone())).await.expect("deleted").deleted,
+        1
+    );
+    delete_messages(cluster, shard).await;
+    assert_eq!(latest().await, Some(Value::Integer(1)));
+    let grid = Grid::new(3_600_000).expect("not zero");
+    let chart = Box::pin(cluster.chart(&pump, "t", spike.hours(), grid)).await.expect("charted");
+    let reasons: String = chart.buckets.into_iter().filter_map(|it| it.reason).collect();
+    assert!(reasons.contains("t was deleted") && reasons.contains("too many names"), "{reasons}");
 }
 
 #[tokio::test(start_paused = true)]

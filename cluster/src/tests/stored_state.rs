@@ -186,7 +186,7 @@ impl Hub {
 
     async fn delete_spike(&self) {
         let times = self.began..self.began.plus_ms(1);
-        let selection = Selection { name: "spike".to_owned(), times, below: None, above: None };
+        let selection = Selection { name: "spike".to_owned(), times, ..Selection::default() };
         let done = Box::pin(self.cluster().delete_readings(&self.pump, selection)).await;
         assert_eq!(done.expect("deleted").deleted, 1);
     }

@@ -10,6 +10,7 @@ use drover_core::message::{Source, StoredMessage};
 use drover_core::migration::DUPLICATES_PROPERTY;
 use drover_core::query::formula::{Formulas, TagValues};
 use drover_core::readings::layout::Layout;
+use drover_core::readings::omissions::Observer;
 use drover_core::readings::samples::{self, Envelope, Sample};
 use drover_core::readings::{computed, corrections, dating, duplicates, ranges};
 use drover_proto::record;
@@ -67,10 +68,15 @@ impl Content {
     pub fn samples(&self, received: LogTime, source: Source) -> Vec<Sample> {
         let mut all = self.samples_with_repeats(received, source);
         all.retain(|sample| !sample.is_duplicate);
-        if let Some(violated) = self.system_property(ranges::PROPERTY) {
-            ranges::apply(violated, &mut all);
-        }
+        self.apply_ranges(&mut all, &mut |_, _, _| {});
         all
+    }
+
+    /// Removes the values outside their range from its samples, and their results.
+    pub(crate) fn apply_ranges(&self, samples: &mut Vec<Sample>, observe: Observer<'_>) {
+        if let Some(violated) = self.system_property(ranges::PROPERTY) {
+            ranges::apply(violated, self.system_property(ranges::RESULTS), samples, observe);
+        }
     }
 
     pub(crate) fn samples_with_repeats(&self, received: LogTime, source: Source) -> Vec<Sample> {

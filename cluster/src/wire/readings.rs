@@ -1,6 +1,7 @@
 //! Readings between nodes.
 
 use drover_core::ids::{LogTime, Offset};
+use drover_core::readings::omissions::Omissions;
 use drover_core::readings::{Bucket, Reading};
 use minicbor::{Decode, Encode};
 
@@ -23,6 +24,9 @@ pub struct ReadingsPage {
     /// Of buckets: retention has removed the messages that were received before this time.
     #[n(5)]
     pub kept_from: Option<LogTime>,
+    /// Of buckets, on request. Pages may repeat one.
+    #[n(6)]
+    pub omitted: Option<Omissions>,
 }
 
 /// Buckets are made in several passes over a device's history.

@@ -256,9 +256,12 @@ fn import() -> impl Strategy<Value = Import> {
             let (generation, imported) = (GenerationId::new(generation), imported.map(Offset::new));
             let correction = imported.map(|offset| {
                 let (name, times) = ("t".to_owned(), LogTime::new(1)..LogTime::new(2));
+                let (below, above) = (Some(0.5), None);
+                let results = (offset.get() % 2 == 0).then(|| vec!["f".to_owned()]);
+                let reason = (offset.get() % 3 == 0).then(|| "broken".to_owned());
                 Box::new((
                     corrections::Action::Undo(offset),
-                    corrections::Selection { name, times, below: Some(0.5), above: None },
+                    corrections::Selection { name, times, below, above, results, reason },
                 ))
             });
             Import { seen: ImportVersion { generation, imported }, messages, correction }

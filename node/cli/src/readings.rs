@@ -168,8 +168,10 @@ async fn series(
         return buckets.iter().try_for_each(|bucket| out.json(&json::of(bucket)));
     }
     if arguments.csv {
-        out.line("time,count,mean,least,greatest,first,last")?;
-        return buckets.iter().try_for_each(|bucket| out.line(&csv_line(bucket)));
+        let has_reasons = buckets.iter().any(|bucket| bucket.reason.is_some());
+        let reason = if has_reasons { ",reason" } else { "" };
+        out.line(&format!("time,count,mean,least,greatest,first,last{reason}"))?;
+        return buckets.iter().try_for_each(|bucket| out.line(&csv_line(bucket, has_reasons)));
     }
     let label = if meaning.label.is_empty() { &name } else { &meaning.label };
     let unit =
@@ -190,6 +192,13 @@ async fn series(
         }
         None => out.table(&table(&buckets, &meaning))?,
     }
+    for run in buckets.chunk_by(|one, next| one.reason == next.reason) {
+        if let Some(reason) = &run[0].reason {
+            let (count, from) =
+                (counted(run.len() as u64, "bucket"), json::time_cell(run[0].start));
+            out.line(&format!("Incomplete, {count} from {from}: {reason}"))?;
+        }
+    }
     if let Some(bar) = summary.increase
         && let Some(increase) = bar.increase
     {
@@ -199,9 +208,9 @@ async fn series(
     summary.messages_kept_from.map_or(Ok(()), |kept| out.line(&retention_text(&kept, every)))
 }
 
-fn csv_line(bucket: &Bucket) -> String {
+fn csv_line(bucket: &Bucket, has_reasons: bool) -> String {
     let number = |number: Option<f64>| parsed(&serde_json::Value::from(number).to_string());
-    csv::line(&[
+    let cells = [
         Value::Text(json::time_cell(bucket.start)),
         Value::Text(bucket.count.to_string()),
         number(bucket.mean),
@@ -209,7 +218,9 @@ fn csv_line(bucket: &Bucket) -> String {
         number(bucket.greatest),
         parsed(&bucket.first),
         parsed(&bucket.last),
-    ])
+        bucket.reason.clone().map_or(Value::Null, Value::Text),
+    ];
+    csv::line(&cells[..cells.len() - usize::from(!has_reasons)])
 }
 
 /// The hub sends values as JSON, and an empty text for none.

@@ -14,9 +14,9 @@ use drover_core::query::fleet::Attribute;
 use drover_core::query::{AssetUse, Expression, Path};
 use drover_core::readings::{self, Bucket};
 use drover_proto::admin::{
-    FleetBucket, LatestReadings, ListLatestReadingsRequest, ListLatestReadingsResponse, Reading,
-    SummarizeConsumptionRequest, SummarizeConsumptionResponse, SummarizeFleetReadingsRequest,
-    SummarizeFleetReadingsResponse,
+    FleetBucket, IncompleteBucket, LatestReadings, ListLatestReadingsRequest,
+    ListLatestReadingsResponse, Reading, SummarizeConsumptionRequest, SummarizeConsumptionResponse,
+    SummarizeFleetReadingsRequest, SummarizeFleetReadingsResponse,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::timeout;
@@ -107,13 +107,24 @@ async fn summarize(
         })
         .buffered(DEVICES_AT_ONCE);
     let (mut buckets, mut devices, mut kept_from) = (BTreeMap::new(), 0, None);
+    let mut reasons = BTreeMap::new();
     while let Some(summary) = summaries.try_next().await.map_err(status::of)? {
         devices += u32::from(add_device(&mut buckets, &summary.buckets, cluster.now()));
         kept_from = summary.kept_from.max(kept_from);
+        reasons.extend(summary.buckets.into_iter().filter_map(|it| Some((it.start, it.reason?))));
     }
+    let marked =
+        |(start, reason)| IncompleteBucket { start: Some(convert::timestamp(start)), reason };
+    let incomplete = reasons.into_iter().map(marked).collect();
     let (buckets, messages_kept_from) =
         (buckets.into_values().collect(), kept_from.map(convert::timestamp));
-    Ok(SummarizeFleetReadingsResponse { buckets, devices, truncated, messages_kept_from })
+    Ok(SummarizeFleetReadingsResponse {
+        buckets,
+        devices,
+        truncated,
+        messages_kept_from,
+        incomplete,
+    })
 }
 
 /// Adds the buckets of one device, which cover the period without gaps. Returns whether the device has numbers.

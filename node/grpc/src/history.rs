@@ -84,23 +84,24 @@ impl History for Service {
         &self,
         request: Request<DeleteReadingsRequest>,
     ) -> Reply<CorrectionResult> {
-        let DeleteReadingsRequest { device_id, module_id, name, from, until, below, above } =
-            request.into_inner();
+        let request = request.into_inner();
+        let (results, reason) = (request.keep_results.then(Vec::new), Some(request.reason.clone()));
+        let DeleteReadingsRequest { device_id, module_id, name, from, until, below, above, .. } =
+            request;
         let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
         let times = super::readings::times(from, until).map_err(status::of)?;
-        corrected(
-            Box::pin(
-                self.cluster.delete_readings(&device, Selection { name, times, below, above }),
-            )
-            .await,
-        )
+        let selection = Selection { name, times, below, above, results, reason };
+        corrected(Box::pin(self.cluster.delete_readings(&device, selection)).await)
     }
 
     async fn set_reading(&self, request: Request<SetReadingRequest>) -> Reply<CorrectionResult> {
-        let SetReadingRequest { device_id, module_id, name, time, value } = request.into_inner();
+        let SetReadingRequest { device_id, module_id, name, time, value, reason } =
+            request.into_inner();
         let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
         let at = convert::required_time("time", time).map_err(status::of)?;
-        corrected(Box::pin(self.cluster.set_reading(&device, &name, at, &value)).await)
+        corrected(
+            Box::pin(self.cluster.set_reading(&device, &name, at, &value, Some(reason))).await,
+        )
     }
 
     async fn undo_correction(
@@ -122,7 +123,7 @@ impl History for Service {
         let undone = all.undone();
         let listed = all.0.into_iter().filter(|it| !matches!(it.action, Action::Undo(_)));
         let corrections = listed.map(|it| {
-            let Selection { name, times, below, above } = it.selection;
+            let Selection { name, times, below, above, results, reason } = it.selection;
             let [time, from, until] =
                 [it.at, times.start, times.end].map(|at| Some(convert::timestamp(at)));
             let (set, undone) = (it.action == Action::Set, undone.contains(&it.offset));
@@ -136,6 +137,8 @@ impl History for Service {
                 above,
                 set,
                 undone,
+                reason: reason.unwrap_or_default(),
+                results: results.unwrap_or_default(),
             }
         });
         Ok(Response::new(ListCorrectionsResponse { corrections: corrections.collect() }))
@@ -180,11 +183,13 @@ impl History for Service {
 }
 
 fn corrected(outcome: Result<Corrected, Error>) -> Reply<CorrectionResult> {
-    let Corrected { id, deleted, is_pending } = outcome.map_err(status::of)?;
+    let Corrected { id, deleted, is_pending, results, assets } = outcome.map_err(status::of)?;
     Ok(Response::new(CorrectionResult {
         number: id.map(Offset::get),
         deleted,
         pending: is_pending,
+        results,
+        assets: assets.iter().map(ToString::to_string).collect(),
     }))
 }
 

@@ -169,6 +169,11 @@ fn bucket(bucket: readings::Bucket) -> Bucket {
         first: value(bucket.first.as_ref()),
         last: value(bucket.last.as_ref()),
         held_ms: bucket.area.map(|area| area.ms),
-        incomplete: bucket.area.map(|_| bucket.is_estimate),
+        incomplete: bucket
+            .reason
+            .as_ref()
+            .map(|_| true)
+            .or(bucket.area.map(|_| bucket.is_estimate)),
+        reason: bucket.reason,
     }
 }

@@ -45,6 +45,8 @@ impl Collector {
         let content = Content { body: message.body.into(), system, application: Vec::new() };
         let (offset, received) = (message.offset, message.enqueued);
         let at = convert::required_time("enqueued", received).unwrap_or_default();
+        // Only the hub's buckets say why a chart lacks a value.
+        sent.incomplete |= content.system_property(readings::ranges::PROPERTY).is_some();
         for sample in content.samples(at, Source::Telemetry) {
             if sample.time >= *newest {
                 let found = Clock { received: at, source: sample.source, claimed: sample.claimed };

@@ -48,8 +48,10 @@ module.exports = {
     await page.at('/devices/pump-1?reading=temperature&span=6h');
     await page.getByRole('button', { name: 'Correct' }).click();
     await page.getByLabel('Only values below').fill('6');
+    await page.getByLabel('Reason').fill('probe in the air');
     await page.getByRole('button', { name: 'Delete', exact: true }).click();
     await chart(/^Oil: 22.50 °C, between (?!5.00)/);
+    await page.getByText(/^Incomplete, first at .*: temperature was deleted: probe in the air$/).waitFor();
     await page.getByRole('button', { name: 'Undo' }).click();
     await chart('Oil: 22.50 °C, between 5.00 and 22.50');
     await page.at('/cluster');

@@ -200,6 +200,89 @@ async fn a_value_outside_its_range_is_no_reading_but_raises_an_alarm() -> Result
 }
 
 #[tokio::test]
+async fn ranges_and_corrections_take_results_along_and_tell_every_reader_why() -> Result<()> {
+    let mut site = Site::open(Nodes::start_with(1, &SEALED_SOON).await?).await?;
+    let never = json!({ "f": { "formula": "t+$twin.properties.desired.offset" } });
+    let refusal = site.describe(never).await.expect_err("it has no value").to_string();
+    assert!(refusal.contains("readings.f.formula"), "{refusal}");
+    site.describe(json!({
+        "t": { "minimum": -40, "maximum": 25 },
+        "f": { "formula": "t+$twin.tags.customer" },
+        "g": { "formula": "f*2" },
+        "h": { "formula": "other" },
+    }))
+    .await?;
+    site.run("policies put customer --permissions service-read --scope tags.customer=1").await?;
+    let key = site.column("policies get customer", "primaryKey").await?.remove(0);
+    site.run("rules put warm --when f>30 --enable").await?;
+    site.send("t", &[(10, 4.0), (20, -127.0), (70, 31.0), (130, 20.0), (140, 5.0), (190, 6.0)])
+        .await?;
+    let alarms = async || site.sql("SELECT rule FROM alarms").await.ok();
+    until("rules see the result", alarms, |rows| rows.as_deref() == Some("warm")).await;
+
+    let check = async |sums: &str, third: Option<&str>| {
+        let key = key.as_str().context("a key")?;
+        let reasons =
+            [Some("t was below the minimum -40"), Some("t was above the maximum 25"), third, None];
+        for (table, column) in [("readings", "value"), ("readings_hourly", "sum")] {
+            let all = format!(
+                "SELECT name, sum({column}) FROM {table} WHERE name < 'o' GROUP BY 1 ORDER BY 1"
+            );
+            assert_eq!(site.sql_as_customer(key, &all).await?, sums, "{table}");
+        }
+        for name in ["t", "g"] {
+            let hours = format!(
+                "SELECT complete::int, coalesce(reason, 'none') FROM readings_hourly WHERE name = '{name}' ORDER BY time"
+            );
+            let rows = reasons.map(|it| it.map_or("1,none".to_owned(), |it| format!("0,{it}")));
+            assert_eq!(site.sql_as_customer(key, &hours).await?, rows.join(" "));
+            let chart = format!("readings pump {name} --since @0 --until @240 --every");
+            assert_eq!(
+                site.column(&format!("{chart} 1h"), "reason").await?,
+                reasons.map(|it| json!(it))
+            );
+            let short = site.column(&format!("{chart} 10m"), "incomplete").await?;
+            let marked: Vec<_> = (0..short.len()).filter(|it| short[*it] == true).collect();
+            assert_eq!(marked, [2, 7, 13][..2 + usize::from(third.is_some())]);
+        }
+        anyhow::Ok(())
+    };
+    check("f,39 g,78 h,6", None).await?;
+    site.until_sealed().await?;
+    let printed = site
+        .run("readings delete pump t --since @0 --until @240 --above 10 --reason thawed")
+        .await?;
+    assert!(printed.ends_with("Also deleted their results: f, g.\n"), "{printed}");
+    check("f,18 g,36 h,6", Some("t was deleted: thawed")).await?;
+    let number = site.column("readings corrections pump", "number").await?.remove(0);
+    site.run(&format!("readings undo pump {number}")).await?;
+    check("f,39 g,78 h,6", None).await?;
+    site.run("readings set pump t 4 --at @130").await?;
+    check("f,18 g,36 h,6", Some("t was replaced")).await
+}
+
+#[tokio::test]
+async fn the_recipe_for_run_hours_holds_a_state_until_the_next_or_for_its_step() -> Result<()> {
+    let mut site = Site::open(Nodes::start(1).await?).await?;
+    site.send("running", &[(22 * 60, 1.0), (28 * 60, 0.0)]).await?;
+    let guide = std::fs::read_to_string(programs::checkout().join("docs/guides/dashboards.md"))?;
+    let section = guide.split("### SQL charts").nth(1).context("the section")?;
+    let recipe =
+        section.split("```").nth(1).and_then(|it| it.strip_prefix("sql")).context("a recipe")?;
+    site.nodes.drover(0, &["statements", "put", "hours", recipe]).await?;
+    let hours = async |from: &str| {
+        let run =
+            format!("sql --saved hours --parameter {from} --parameter @2880 --parameter pump");
+        site.column(&run, "hours").await
+    };
+    assert_eq!(hours("@0").await?, [2, 4]);
+    assert_eq!(hours("@1440").await?, [4]);
+    site.describe(json!({ "running": { "step": "3h" } })).await?;
+    assert_eq!(hours("@0").await?, [2, 1]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_step_reading_has_a_mean_by_time_and_a_counter_skips_its_spike() -> Result<()> {
     let mut site = Site::open(Nodes::start_with(1, &SEALED_SOON).await?).await?;
     // The last one arrives late, so its hour has no area.

@@ -101,8 +101,7 @@ async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memor
 
 #[needs("time")]
 #[tokio::test]
-async fn the_hours_of_a_device_with_too_many_names_are_right_and_a_row_says_that_names_are_missing()
--> Result<()> {
+async fn the_hours_of_a_device_with_too_many_names_are_right() -> Result<()> {
     let nodes = Nodes::start_with(1, &SETTINGS).await?;
     broker::create_device(&nodes, "plc", "generic").await?;
     let now_s = number(&nodes, "SELECT extract(epoch FROM now())::bigint").await?;
@@ -119,8 +118,8 @@ async fn the_hours_of_a_device_with_too_many_names_are_right_and_a_row_says_that
         "SELECT sum(count)::bigint FROM readings_hourly WHERE name IN ('a[0][0]', 'b[1][99]')";
     assert_eq!(number(&nodes, named).await?, 6);
     let all = "SELECT count(*) FROM readings_hourly";
-    assert_eq!(number(&nodes, &format!("{all} WHERE name IS NULL AND NOT complete")).await?, 1);
-    assert!(number(&nodes, &format!("{all} WHERE complete")).await? >= 100);
+    assert_eq!(number(&nodes, &format!("{all} WHERE NOT complete")).await?, 0);
+    assert_eq!(number(&nodes, &format!("{all} WHERE complete")).await?, 400);
     assert_eq!(number(&nodes, &format!("{all} WHERE count <> 3")).await?, 0);
     assert_eq!(number(&nodes, &format!("{all} WHERE name = 'never'")).await?, 0);
     Ok(())

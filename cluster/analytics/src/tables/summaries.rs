@@ -15,7 +15,8 @@ use drover_core::alarm::{Alarm, Grouping, Note};
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::readings::Bucket;
-use drover_core::readings::rollup::{DAY_MS, Day, HOUR_MS};
+use drover_core::readings::omissions::Omissions;
+use drover_core::readings::rollup::{DAY_MS, Day, HOUR_MS, READ_NAMES_MAX, TOO_MANY_NAMES};
 use drover_proto::engine::SummaryRead;
 
 use super::batch::{Batch, integer, reading_text, reading_value};
@@ -28,6 +29,7 @@ use crate::values::{Datum, Type};
 const ROWS_AT_ONCE: usize = 4_096;
 /// The memory of each unit of [`Entry::weight`].
 const WEIGHT_BYTES: usize = 1_024;
+const LOST: &str = "retention has deleted samples that no rollups have";
 
 /// The content of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +48,7 @@ pub(crate) enum Attribute {
     First,
     Last,
     Complete,
+    Reason,
     Severity,
     Cleared,
     Acknowledged,
@@ -76,6 +79,7 @@ pub(super) fn columns(summary: Summary) -> &'static [Column] {
             ("first", Type::Float8, Attribute::First),
             ("last", Type::Float8, Attribute::Last),
             ("complete", Type::Bool, Attribute::Complete),
+            ("reason", Type::Text, Attribute::Reason),
         ],
         Summary::Latest => &[TIME, DEVICE, NAME, ("value", Type::Float8, Attribute::Value), TEXT],
         Summary::Alarms => &[
@@ -222,7 +226,7 @@ impl Reading {
                     self.open.insert(key, Entry::Day(midnight, later));
                     return Ok(());
                 };
-                day.absorb(later);
+                day.absorb_within(later, READ_NAMES_MAX);
             }
             Entry::Alarm(alarm) => {
                 let (key, is_open) =
@@ -266,19 +270,33 @@ impl Reading {
                     let mut all = self.lost.get(device).into_iter().flatten();
                     all.any(|(start, end)| *start < from.plus_ms(length_ms) && from < *end)
                 };
+                let mut omitted = day.omitted.as_ref().map(Omissions::by_hour).unwrap_or_default();
                 for name in day.names() {
                     let hours = day.hours(name).unwrap_or_default();
-                    for hour in hours.buckets(*midnight, &self.read.times, |at| at) {
-                        let is_complete = !is_lost(hour.start, HOUR_MS);
-                        row(hour.start, Some(name), &|it| of_hour(&hour, is_complete, it));
+                    for mut hour in hours.buckets(*midnight, &self.read.times, |at| at) {
+                        let lost = is_lost(hour.start, HOUR_MS).then(|| LOST.to_owned());
+                        hour.reason = omitted.remove(&(name, hour.start)).flatten().or(lost);
+                        row(hour.start, Some(name), &|it| of_hour(&hour, it));
                     }
                 }
-                // It stands for the names and hours that have no rows.
-                if day.has_others || is_lost(*midnight, DAY_MS) {
-                    row(self.read.times.start.max(*midnight), None, &|it| match it {
-                        Attribute::Complete => false.into(),
-                        _ => Datum::Null,
-                    });
+                for ((name, start), reason) in omitted {
+                    if self.read.times.contains(&start) {
+                        let hour = Bucket { reason, ..Bucket::empty(start) };
+                        row(start, Some(name), &|it| of_hour(&hour, it));
+                    }
+                }
+                // These stand for the names and hours that have no rows. A condition on the name must not hide them.
+                let lost = is_lost(*midnight, DAY_MS).then_some(LOST);
+                if let Some(reason) = day.has_others.then_some(TOO_MANY_NAMES).or(lost) {
+                    let wanted = self.read.names.iter().flatten().map(String::as_str);
+                    let lacking = wanted.filter(|name| day.total(name).is_none()).map(Some);
+                    for name in lacking.chain([None]) {
+                        row(self.read.times.start.max(*midnight), name, &|it| match it {
+                            Attribute::Complete => false.into(),
+                            Attribute::Reason => reason.into(),
+                            _ => Datum::Null,
+                        });
+                    }
                 }
             }
             Entry::Latest(reading) => {
@@ -296,7 +314,7 @@ impl Reading {
 }
 
 /// As `count(value)`, `sum(value)` and so on of the table `readings`.
-fn of_hour(hour: &Bucket, is_complete: bool, attribute: Attribute) -> Datum {
+fn of_hour(hour: &Bucket, attribute: Attribute) -> Datum {
     let edge = |value: &Option<Value>| value.as_ref().map_or(Datum::Null, reading_value);
     match attribute {
         Attribute::Count => integer(hour.numbers.count),
@@ -305,7 +323,8 @@ fn of_hour(hour: &Bucket, is_complete: bool, attribute: Attribute) -> Datum {
         Attribute::Max => hour.numbers.greatest.into(),
         Attribute::First => edge(&hour.first),
         Attribute::Last => edge(&hour.last),
-        Attribute::Complete => is_complete.into(),
+        Attribute::Complete => hour.reason.is_none().into(),
+        Attribute::Reason => hour.reason.as_deref().into(),
         _ => Datum::Null,
     }
 }

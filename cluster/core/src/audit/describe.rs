@@ -171,12 +171,14 @@ fn of_import(import: &Import) -> (Category, &'static str, Object) {
             counted("messages", import.messages.len()),
         );
     };
-    let Selection { name, times, below, above } = selection;
+    let Selection { name, times, below, above, results, reason } = selection;
     let [from, until] = [times.start, times.end].map(|time| text(iso_time(time)));
     let mut detail = members([("name", text(name.clone())), ("from", from), ("until", until)]);
     for (key, bound) in [("below", below), ("above", above)] {
         detail.extend(bound.map(|it| (key.to_owned(), shortest(it))));
     }
+    detail.extend(results.as_ref().map(|it| ("results".to_owned(), text(it.join(", ")))));
+    detail.extend(reason.as_ref().map(|it| ("reason".to_owned(), text(it.clone()))));
     let action = match action {
         Action::Delete => "readings.delete",
         Action::Set => "readings.set",

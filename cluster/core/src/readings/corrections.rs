@@ -6,13 +6,15 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 use super::number;
+use super::omissions::{self, Cause, Observer};
 use super::rollup::{DAY_MS, HOUR_MS};
-use super::samples::{Sample, remove_readings};
+use super::samples::Sample;
+use crate::document::Value;
 use crate::ids::{GenerationId, LogTime, Offset};
 use crate::message::StoredMessage;
-use crate::query::Path;
 
 /// The system property that tells a reader which readings of a message are deleted. It is never stored.
 pub const PROPERTY: &str = "drover-deleted";
@@ -20,9 +22,11 @@ pub const PROPERTY: &str = "drover-deleted";
 pub const PERIOD_MS_MAX: u64 = 31 * DAY_MS;
 /// For one device, including those that undo another.
 pub const CORRECTIONS_MAX: usize = 1_000;
+/// Each hour of rollups that a correction touches has its reason.
+pub const REASON_CHARACTERS_MAX: usize = 200;
 
 /// Some readings of one name.
-#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+#[derive(Debug, Clone, Default, PartialEq, Encode, Decode)]
 pub struct Selection {
     /// As [`written`](super::written) gives it.
     #[n(0)]
@@ -34,6 +38,12 @@ pub struct Selection {
     pub below: Option<f64>,
     #[n(3)]
     pub above: Option<f64>,
+    /// The readings that formulas compute from it. It also has those, in the same samples.
+    #[n(4)]
+    pub results: Option<Vec<String>>,
+    /// Every reader of those hours gets it.
+    #[n(5)]
+    pub reason: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -73,9 +83,22 @@ pub struct Corrections(#[n(0)] pub Vec<Correction>);
 pub struct Filter<'a>(Vec<(&'a Correction, Range<Offset>)>);
 
 /// A [`Selection`] in [`PROPERTY`].
-type Written = (String, u64, u64, Option<f64>, Option<f64>);
+#[derive(Serialize, Deserialize)]
+struct Written(
+    String,
+    u64,
+    u64,
+    Option<f64>,
+    Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")] Option<Vec<String>>,
+);
 
 impl Selection {
+    /// Its own name, and those of its results.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        [&self.name].into_iter().chain(self.results.iter().flatten()).map(String::as_str)
+    }
+
     pub fn has_bounds(&self) -> bool {
         self.below.is_some() || self.above.is_some()
     }
@@ -96,14 +119,29 @@ impl Selection {
     }
 
     /// Removes its readings, and the samples that have no others. Returns whether there were any.
-    fn remove_from(&self, samples: &mut Vec<Sample>) -> bool {
+    fn remove_from(
+        &self,
+        samples: &mut Vec<Sample>,
+        cause: impl Fn() -> Cause,
+        observe: Observer<'_>,
+    ) -> bool {
         if !samples.iter().any(|sample| self.times.contains(&sample.time)) {
             return false;
         }
-        let Ok(Path { segments, .. }) = Path::parse(&self.name) else { return false };
-        remove_readings(samples, &segments, |time, value| {
-            self.times.contains(&time) && self.has_number(number(value))
-        })
+        let cause_of = |time: LogTime, value: &Value| {
+            (self.times.contains(&time) && self.has_number(number(value))).then(&cause)
+        };
+        let names = (self.name.as_str(), self.results.as_deref().unwrap_or_default());
+        omissions::remove(samples, names, cause_of, observe)
+    }
+}
+
+impl Correction {
+    pub fn cause(&self) -> Cause {
+        let Selection { name, reason, .. } = &self.selection;
+        let verb = if self.action == Action::Set { "replaced" } else { "deleted" };
+        let reason = reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+        Cause { reason: format!("{name} was {verb}{reason}"), is_correction: true }
     }
 }
 
@@ -148,12 +186,23 @@ impl<'a> Filter<'a> {
     }
 
     /// Removes the hidden readings from the samples of a message. Returns the selections that had any.
-    pub fn hide(&self, stored: &StoredMessage, samples: &mut Vec<Sample>) -> Vec<&'a Selection> {
+    pub fn hide(
+        &self,
+        stored: &StoredMessage,
+        samples: &mut Vec<Sample>,
+        observe: Observer<'_>,
+    ) -> Vec<&'a Selection> {
         let mut applied = Vec::new();
         for &(correction, ref offsets) in &self.0 {
+            // The value of a `set` that was undone is not missing.
+            let mut observe = |sample: &Sample, name: &str, cause: &Cause| {
+                if stored.offset < correction.offset {
+                    observe(sample, name, cause);
+                }
+            };
             if offsets.contains(&stored.offset)
                 && correction.generation == stored.generation
-                && correction.selection.remove_from(samples)
+                && correction.selection.remove_from(samples, || correction.cause(), &mut observe)
             {
                 applied.push(&correction.selection);
             }
@@ -164,9 +213,10 @@ impl<'a> Filter<'a> {
 
 /// The value of [`PROPERTY`] for a message in which these selections hide readings.
 pub fn property(selections: &[&Selection]) -> String {
-    let written = selections
-        .iter()
-        .map(|it| (it.name.clone(), it.times.start.get(), it.times.end.get(), it.below, it.above));
+    let written = selections.iter().map(|it| {
+        let (from_ms, until_ms) = (it.times.start.get(), it.times.end.get());
+        Written(it.name.clone(), from_ms, until_ms, it.below, it.above, it.results.clone())
+    });
     let written: Vec<Written> = written.collect();
     serde_json::json!(written).to_string()
 }
@@ -174,8 +224,9 @@ pub fn property(selections: &[&Selection]) -> String {
 /// Removes the readings that [`PROPERTY`] names.
 pub fn apply(property: &str, samples: &mut Vec<Sample>) {
     let all: Vec<Written> = crate::json::from_str(property).unwrap_or_default();
-    for (name, from_ms, until_ms, below, above) in all {
+    for Written(name, from_ms, until_ms, below, above, results) in all {
         let times = LogTime::new(from_ms)..LogTime::new(until_ms);
-        Selection { name, times, below, above }.remove_from(samples);
+        let selection = Selection { name, times, below, above, results, reason: None };
+        selection.remove_from(samples, Cause::default, &mut |_, _, _| {});
     }
 }

@@ -10,8 +10,10 @@ pub mod dating;
 pub mod duplicates;
 pub mod error_texts;
 pub mod import;
+pub mod last_values;
 pub mod layout;
 pub mod lenient;
+pub mod omissions;
 pub mod position;
 pub mod ranges;
 pub mod rollup;
@@ -98,6 +100,9 @@ pub struct Bucket {
     /// A part of the area is the mean of samples.
     #[n(7)]
     pub is_estimate: bool,
+    /// Why it lacks readings that the device has sent. Only a chart has it.
+    #[n(8)]
+    pub reason: Option<String>,
 }
 
 /// Divides time into buckets of a length, from 1970 on in UTC.
@@ -139,7 +144,17 @@ impl Grid {
 impl Bucket {
     pub fn empty(start: LogTime) -> Self {
         let (numbers, first, last, times, area) = Default::default();
-        Self { start, count: 0, numbers, first, last, times, area, is_estimate: false }
+        Self {
+            start,
+            count: 0,
+            numbers,
+            first,
+            last,
+            times,
+            area,
+            is_estimate: false,
+            reason: None,
+        }
     }
 
     fn of(grid: Grid, at: LogTime, value: &Value) -> Self {

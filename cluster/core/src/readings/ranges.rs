@@ -1,17 +1,22 @@
-//! The ranges of a device type. A value outside its range is no reading, but live rules still see it.
+//! The ranges of a device type. A value outside its range is no reading, and neither are its results. Rules still see them.
 //!
 //! The node that receives a message writes the violated ranges into it. So replicas agree, and a changed type does not rewrite
 //! history.
 
 use std::collections::BTreeMap;
 
-use super::samples::{Sample, remove_readings};
+use super::omissions::{self, Cause, Observer};
+use super::samples::Sample;
 use super::{find, number};
 use crate::document::Value;
+use crate::ids::LogTime;
+use crate::query::formula::Formulas;
 use crate::query::{Path, Segment};
 
 /// The system property: a JSON object with the minimum and the maximum of each name that the message exceeds. No device can set it.
 pub const PROPERTY: &str = "drover-out-of-range";
+/// The system property with the readings that formulas compute from each of those names.
+pub const RESULTS: &str = "drover-out-of-range-results";
 
 type Limits = [Option<f64>; 2];
 
@@ -61,19 +66,46 @@ impl Ranges {
     }
 }
 
-/// Removes the values that [`PROPERTY`] excludes, and the samples that have no others.
-pub fn apply(property: &str, samples: &mut Vec<Sample>) {
-    let violated: BTreeMap<String, Limits> = crate::json::from_str(property).unwrap_or_default();
-    let ranges = Ranges::new(violated);
-    for (name, (path, _)) in &ranges.0 {
-        remove_readings(samples, path, |_, value| ranges.excess(name, value).is_some());
+fn violated(property: &str) -> BTreeMap<String, Limits> {
+    crate::json::from_str(property).unwrap_or_default()
+}
+
+/// The value of [`RESULTS`] that goes with one of [`PROPERTY`]. `None`: no formula reads those names.
+pub fn results(property: &str, formulas: &Formulas) -> Option<String> {
+    let all = violated(property).into_keys().map(|name| (formulas.results_of(&name), name));
+    let all: BTreeMap<_, _> =
+        all.filter(|(found, _)| !found.is_empty()).map(|(found, name)| (name, found)).collect();
+    (!all.is_empty()).then(|| serde_json::json!(all).to_string())
+}
+
+/// Removes the values that [`PROPERTY`] excludes, their [`RESULTS`], and the samples that have no others.
+pub fn apply(
+    property: &str,
+    results: Option<&str>,
+    samples: &mut Vec<Sample>,
+    observe: Observer<'_>,
+) {
+    let results: BTreeMap<String, Vec<String>> =
+        results.and_then(|it| crate::json::from_str(it).ok()).unwrap_or_default();
+    let ranges = Ranges::new(violated(property));
+    // A source has more results than any of its results has. It comes first, and so gives them its reason.
+    let mut names: Vec<(&str, &[String])> = Vec::new();
+    for name in ranges.0.keys() {
+        names.push((name.as_str(), results.get(name).map(Vec::as_slice).unwrap_or_default()));
+    }
+    names.sort_by_key(|(_, results)| std::cmp::Reverse(results.len()));
+    for (name, results) in names {
+        let cause_of = |_: LogTime, value: &Value| {
+            let reason = format!("{name} was {}", ranges.excess(name, value)?);
+            Some(Cause { reason, is_correction: false })
+        };
+        omissions::remove(samples, (name, results), cause_of, observe);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::LogTime;
     use crate::json::render_value;
     use crate::readings::samples::{self, Envelope};
 
@@ -88,7 +120,7 @@ mod tests {
         assert_eq!(ranges.check(&all[..1]), None);
         let (property, problems) = ranges.check(&all).expect("two are outside");
         assert_eq!(problems, ["t was below the minimum -40: such values are no readings"]);
-        apply(&property, &mut all);
+        apply(&property, None, &mut all, &mut |_, _, _| {});
         let left: Vec<_> = all.iter().map(|it| render_value(&it.values)).collect();
         assert_eq!(
             left,

@@ -9,6 +9,8 @@ use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
 use super::import::name_hash;
+use super::last_values::LastValues;
+use super::omissions::{Cause, Omissions};
 use super::samples::Sample;
 use super::steps::{Area, Span};
 use super::{Bucket, is_double, number, shortest, visit};
@@ -19,10 +21,14 @@ use crate::query::Partial;
 
 pub const HOUR_MS: u64 = 3_600_000;
 pub const DAY_MS: u64 = 24 * HOUR_MS;
-/// Names of one device with rollups in one day. Further names are only in the messages.
+/// Names of one device with rollups in one day. Further names have only their last value there.
 pub const NAMES_MAX: usize = 256;
+/// The limit of those further names, of the names in a day that is read from messages, and of a list of latest values.
+pub const READ_NAMES_MAX: usize = 4_096;
+/// The reason why such a name lacks hours.
+pub const TOO_MANY_NAMES: &str = "the day has too many names to keep the hours of all";
 /// The memory of a name in a [`Day`], without its text and its hours.
-const NAME_BYTES: usize = 96;
+pub(super) const NAME_BYTES: usize = 96;
 /// The same in [`Admitted`].
 const HASH_BYTES: usize = 24;
 /// The memory of [`Hours`] with one hour, which takes a whole node of the map, and of each further hour.
@@ -47,6 +53,12 @@ pub struct Day {
     /// For the names that were corrected: a bit for each hour that replaces those of the day's earlier parts.
     #[n(4)]
     replaced: Option<BTreeMap<String, u32>>,
+    /// Never empty. A replaced hour loses those of its earlier corrections.
+    #[n(5)]
+    pub omitted: Option<Omissions>,
+    /// Of the names that had no room.
+    #[n(6)]
+    pub others: Option<LastValues>,
 }
 
 /// The names that have room in one day, as hashes.
@@ -59,6 +71,7 @@ pub struct OpenDay {
     admitted: Admitted,
     has_others: bool,
     added: BTreeMap<String, Hours>,
+    others: Option<LastValues>,
     bytes: usize,
 }
 
@@ -92,6 +105,11 @@ struct Hour {
     /// The integral of the steps from the first reading to the last. Absent if it is unknown, or if the other fields tell it.
     #[n(9)]
     integral: Option<Number>,
+}
+
+/// The number of an hour in its day.
+fn hour_of(time: LogTime) -> u8 {
+    (time.get() % DAY_MS / HOUR_MS) as u8
 }
 
 impl Hour {
@@ -130,7 +148,22 @@ impl Day {
 
     /// Whether corrections have left nothing of it.
     pub fn is_deleted(&self) -> bool {
-        self.replaced.is_some() && self.names.is_empty() && !self.has_others
+        self.replaced.is_some()
+            && self.names.is_empty()
+            && !self.has_others
+            && self.omitted.is_none()
+    }
+
+    pub fn omit(&mut self, more: Omissions) {
+        if !more.is_empty() {
+            self.omitted.get_or_insert_default().merge(more);
+        }
+    }
+
+    fn retain_omitted(&mut self, is_kept: impl Fn(&str, u8, &Cause) -> bool) {
+        let mut all = self.omitted.take().unwrap_or_default();
+        all.retain(|name, times, cause| is_kept(name, hour_of(times.start), cause));
+        self.omitted = Some(all).filter(|it| !it.is_empty());
     }
 
     /// `None`: the day has no rollups of this name.
@@ -144,6 +177,13 @@ impl Day {
         minicbor::decode(self.names.get(name)?).ok()
     }
 
+    /// The time and the value of the last reading of a name, even if it had no room.
+    pub fn last(&self, name: &str, midnight: LogTime) -> Option<(LogTime, Value)> {
+        let own = self.total(name).and_then(|total| total.last(midnight));
+        let other = self.others.as_ref().and_then(|others| others.get(name));
+        own.into_iter().chain(other).max_by_key(|(at, _)| *at)
+    }
+
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.names.keys().map(String::as_str)
     }
@@ -154,18 +194,23 @@ impl Day {
 
     /// An estimate of its memory.
     pub fn bytes(&self) -> usize {
-        self.names.iter().map(|(name, hours)| NAME_BYTES + name.len() + hours.len()).sum()
+        let names = self.names.iter().map(|(name, hours)| NAME_BYTES + name.len() + hours.len());
+        let omitted = self.omitted.iter().map(Omissions::bytes);
+        names.chain(omitted).chain(self.others.iter().map(LastValues::bytes)).sum()
     }
 
     /// Drops the rollups of all other names.
     pub fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
         self.names.retain(|name, _| is_wanted(name));
+        self.retain_omitted(|name, _, _| is_wanted(name));
     }
 
     /// Drops the hours before the one with this number, and the names that have no others.
     pub fn drop_before(&mut self, hour: u8) {
-        let all = std::mem::take(self);
-        (self.until, self.has_others) = (all.until, all.has_others);
+        let mut all = std::mem::take(self);
+        (self.until, self.has_others, self.omitted) =
+            (all.until, all.has_others, all.omitted.take());
+        self.retain_omitted(|_, number, _| number >= hour);
         for name in all.names() {
             let later = all.hours(name).unwrap_or_default().0.split_off(&hour);
             if !later.is_empty() {
@@ -176,7 +221,11 @@ impl Day {
 
     /// Reserves the place of a name. `false`: the day has no room for it.
     pub fn admit(&mut self, name: &str) -> bool {
-        let has_room = self.names.len() < NAMES_MAX || self.names.contains_key(name);
+        self.admit_within(name, NAMES_MAX)
+    }
+
+    fn admit_within(&mut self, name: &str, names_max: usize) -> bool {
+        let has_room = self.names.len() < names_max || self.names.contains_key(name);
         if has_room {
             self.names.entry(name.to_owned()).or_insert_with(|| Vec::new().into());
         }
@@ -194,10 +243,24 @@ impl Day {
     }
 
     /// Adds the same day as later messages have it. It drops the names that may be incomplete.
-    pub fn absorb(&mut self, mut later: Self) {
+    pub fn absorb(&mut self, later: Self) {
+        self.absorb_within(later, NAMES_MAX);
+    }
+
+    /// The same for a reader, which has room for more names.
+    pub fn absorb_within(&mut self, mut later: Self, names_max: usize) {
         for (name, bits) in later.replaced.take().into_iter().flatten() {
+            let is_replaced = |number: u8| bits & (1 << number) != 0;
+            self.retain_omitted(|it, at, cause| {
+                !(it == name && is_replaced(at) && cause.is_correction)
+            });
+            if let Some(others) = &mut self.others
+                && others.get(&name).is_some_and(|(at, _)| is_replaced(hour_of(at)))
+            {
+                others.remove(&name);
+            }
             if let Some(mut hours) = self.hours(&name) {
-                hours.0.retain(|number, _| bits & (1 << number) == 0);
+                hours.0.retain(|number, _| !is_replaced(*number));
                 self.names.remove(&name);
                 // A name that had no room must not get this place.
                 if !hours.0.is_empty() || self.has_others {
@@ -206,11 +269,15 @@ impl Day {
             }
             *self.replaced.get_or_insert_default().entry(name).or_default() |= bits;
         }
+        self.omit(later.omitted.take().unwrap_or_default());
+        if let Some(others) = later.others.take() {
+            self.others.get_or_insert_default().merge(&others);
+        }
         if self.is_exclusive() || later.is_exclusive() && self.has_others {
-            later.retain(|name| self.names.contains_key(name));
+            later.names.retain(|name, _| self.names.contains_key(name));
         }
         if later.is_exclusive() {
-            self.retain(|name| later.names.contains_key(name));
+            self.names.retain(|name, _| later.names.contains_key(name));
             self.is_exclusive = later.is_exclusive;
         }
         self.until = self.until.max(later.until);
@@ -220,7 +287,7 @@ impl Day {
             return;
         }
         for name in later.names() {
-            if !self.admit(name) {
+            if !self.admit_within(name, names_max) {
                 self.exclude_others();
             } else if let Some(hours) = later.hours(name) {
                 self.merge(name, hours);
@@ -249,7 +316,7 @@ impl OpenDay {
     /// `admitted`: the names of the day's earlier samples.
     pub fn after(admitted: Admitted) -> Self {
         let bytes = FIRST_HOUR_BYTES + admitted.0.len() * HASH_BYTES;
-        Self { admitted, has_others: false, added: BTreeMap::new(), bytes }
+        Self { admitted, has_others: false, added: BTreeMap::new(), others: None, bytes }
     }
 
     /// An estimate of its memory, without the texts among its readings: those are copies of the input.
@@ -259,6 +326,16 @@ impl OpenDay {
 
     /// Returns by how much [`Self::bytes`] has grown. Names that are not wanted take no room.
     pub fn add(&mut self, sample: &Sample, is_wanted: impl Fn(&str) -> bool) -> usize {
+        self.add_within(sample, is_wanted, NAMES_MAX)
+    }
+
+    /// The same for a reader, which has room for more names.
+    pub fn add_within(
+        &mut self,
+        sample: &Sample,
+        is_wanted: impl Fn(&str) -> bool,
+        names_max: usize,
+    ) -> usize {
         let mut grown = 0;
         visit(&sample.values, &mut |name, value| {
             if let Some(hours) = self.added.get_mut(name) {
@@ -271,12 +348,13 @@ impl OpenDay {
                 return ControlFlow::Continue(());
             }
             let hash = name_hash(name);
-            if self.admitted.0.len() < NAMES_MAX && self.admitted.0.insert(hash) {
+            if self.admitted.0.len() < names_max && self.admitted.0.insert(hash) {
                 grown += HASH_BYTES;
             }
             // A device can choose many names with one hash.
-            if self.added.len() >= NAMES_MAX || !self.admitted.0.contains(&hash) {
+            if self.added.len() >= names_max || !self.admitted.0.contains(&hash) {
                 self.has_others = true;
+                grown += self.others.get_or_insert_default().add(name, sample.time, value);
             } else {
                 self.added.entry(name.to_owned()).or_default().add(sample.time, value);
                 grown += FIRST_HOUR_BYTES + name.len();
@@ -289,7 +367,8 @@ impl OpenDay {
 
     /// The rollups of the added samples.
     pub fn close(self, until: Offset) -> Day {
-        let mut day = Day { until, has_others: self.has_others, ..Day::default() };
+        let mut day =
+            Day { until, has_others: self.has_others, others: self.others, ..Day::default() };
         for (name, hours) in self.added {
             day.merge(&name, hours);
         }
@@ -299,13 +378,13 @@ impl OpenDay {
 
 /// Front coding: a name does not repeat a long prefix of the one before. A body has the key of an array once, and each of its
 /// elements has a name that begins with that key.
-mod front_coded {
+pub(super) mod front_coded {
     use super::{BTreeMap, ByteVec, Decoded, Decoder, Encoded, Encoder, Type, Write};
 
     /// Shorter prefixes are left to the compression of the file.
     const PREFIX_BYTES_MIN: usize = 16;
 
-    pub(super) fn encode<C, W: Write>(
+    pub(in crate::readings) fn encode<C, W: Write>(
         names: &BTreeMap<String, ByteVec>,
         encoder: &mut Encoder<W>,
         _: &mut C,
@@ -329,7 +408,7 @@ mod front_coded {
         Ok(())
     }
 
-    pub(super) fn decode<C>(
+    pub(in crate::readings) fn decode<C>(
         decoder: &mut Decoder<'_>,
         _: &mut C,
     ) -> Decoded<BTreeMap<String, ByteVec>> {
@@ -371,7 +450,14 @@ impl Hours {
             last,
             integral: None,
         };
-        self.merge((time.get() % DAY_MS / HOUR_MS) as u8, hour);
+        self.merge(hour_of(time), hour);
+    }
+
+    /// The time and the value of the last reading. `day`: the day's midnight.
+    pub fn last(mut self, day: LogTime) -> Option<(LogTime, Value)> {
+        let (number, hour) = self.0.pop_last()?;
+        let ms = u64::from(number) * HOUR_MS + u64::from(hour.last_ms);
+        Some((day.plus_ms(ms), hour.last.value()))
     }
 
     fn merge(&mut self, number: u8, later: Hour) {
@@ -659,7 +745,8 @@ mod tests {
     fn later_samples_get_only_the_room_that_the_stored_names_have_left() {
         let mut open = OpenDay::after(almost_full().admitted());
         open.add(&sample(0, "{a:1,b:1,t7:1}"), |_| true);
-        let expected = Day { has_others: true, ..day_of(&[(0, "{a:1,t7:1}")], 5) };
+        let mut expected = Day { has_others: true, ..day_of(&[(0, "{a:1,t7:1}")], 5) };
+        expected.others.get_or_insert_default().add("b", LogTime::new(0), &object("{b:1}")["b"]);
         assert_eq!(open.close(Offset::new(5)), expected);
 
         let mut day = almost_full();

@@ -8,7 +8,7 @@ use super::clock::{self, AHEAD_MS_MAX, BEHIND_MS_MAX, Unit};
 use super::dating::Dating;
 use super::layout::{Layout, TimeField};
 use super::tag_list::TagList;
-use super::{NAME_BYTES_MAX, find, is_reading, lenient, number};
+use super::{NAME_BYTES_MAX, is_reading, lenient, number};
 use crate::document::{Object, Value};
 use crate::ids::LogTime;
 use crate::query::Segment;
@@ -190,23 +190,6 @@ pub fn stated_outside(envelope: &Envelope<'_>) -> Option<LogTime> {
     Reader { envelope, layout, dating: None, read_tag: TagList::reading, samples: Vec::new() }
         .outer_time()
         .stated
-}
-
-/// Removes the selected readings of a name, and the samples that have no others. Returns whether there were any.
-pub(super) fn remove_readings(
-    samples: &mut Vec<Sample>,
-    name: &[Segment],
-    is_selected: impl Fn(LogTime, &Value) -> bool,
-) -> bool {
-    let mut has_removed = false;
-    for sample in &mut *samples {
-        if find(&sample.values, name).is_some_and(|value| is_selected(sample.time, value)) {
-            remove(&mut sample.values, name);
-            has_removed = true;
-        }
-    }
-    samples.retain(|it| !matches!(&it.values, Value::Object(members) if members.is_empty()));
-    has_removed
 }
 
 /// Removes the value at a path. An element of an array becomes null, so that no other is renamed.

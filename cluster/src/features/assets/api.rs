@@ -12,6 +12,7 @@ use drover_core::definitions::{
 use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::query::Found;
+use drover_core::readings::corrections::Selection;
 use drover_core::readings::written;
 use tokio::time::{sleep, timeout};
 
@@ -203,6 +204,26 @@ impl Cluster {
 
     fn asset_type(&self, asset: &Asset) -> Option<AssetType> {
         self.definition(Kind::DeviceType, asset.kind.as_deref()?).ok()?.device_type()?.asset.clone()
+    }
+
+    /// The assets above a device whose formulas read a name of a correction.
+    pub(crate) async fn assets_reading(
+        &self,
+        device: &DeviceId,
+        selection: &Selection,
+    ) -> Result<Vec<DeviceId>, Error> {
+        let mut all = self.applied()?.all_of(Kind::Asset);
+        all.retain(|it| {
+            it.asset().and_then(|asset| self.asset_type(asset)).is_some_and(|model| {
+                let mut needs = model.formulas.needs().iter();
+                needs.any(|need| selection.names().any(|name| name == need.reading))
+            })
+        });
+        if all.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (_, found) = self.identities_in(self.shard_of(device)?, &[device.owner()]).await?;
+        Ok(at_length(|| readers(&all, &found)).into_values().flatten().collect())
     }
 
     /// The checks of a put that need devices: the name of an asset, and sums of counters. Other kinds pass.

@@ -88,8 +88,10 @@ struct Runner {
 }
 
 fn parse(stored: &StoredMessage) -> Vec<Sample> {
-    let content = Content::decode(stored.message.clone());
-    content.map(|it| it.samples_with_repeats(stored.at, stored.source)).unwrap_or_default()
+    let Ok(content) = Content::decode(stored.message.clone()) else { return Vec::new() };
+    let mut all = content.samples_with_repeats(stored.at, stored.source);
+    content.apply_ranges(&mut all, &mut |_, _, _| {});
+    all
 }
 
 /// The scopes of users, policies and notifications.

@@ -8,6 +8,7 @@ use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::Source;
 use drover_core::query::Path;
+use drover_core::readings::omissions::Omissions;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{Bucket, Buckets, Grid, Reading, steps, written};
 
@@ -61,7 +62,7 @@ impl Cluster {
         name: &str,
         times: Range<LogTime>,
     ) -> Result<Option<(LogTime, Value)>, Error> {
-        let (days, _) = self.filled(device, name, times, grid_of(DAY_MS)).await?;
+        let (days, _) = self.filled(device, name, times, grid_of(DAY_MS), None).await?;
         Ok(days.into_vec().last().and_then(last_of))
     }
 
@@ -90,6 +91,7 @@ impl Cluster {
             grid,
             progress,
             start: HistoryCutoff::default(),
+            with_omissions: None,
         };
         loop {
             let page = self.read(self.shard_of(device)?, read.clone()).await?;
@@ -115,11 +117,12 @@ impl Cluster {
         grid: Grid,
     ) -> Result<Summary, Error> {
         check_length(&times, grid)?;
-        let (buckets, kept_from) = self.filled(device, name, times.clone(), grid).await?;
+        let (buckets, kept_from) = self.filled(device, name, times.clone(), grid, None).await?;
         Ok(Summary { buckets: buckets.with_gaps(grid, &times), kept_from, held_until: None })
     }
 
     /// Like [`Self::buckets`], but a value of a step reading holds until the next one, and the mean is weighted by time.
+    /// A bucket that lacks readings has the reason.
     pub async fn chart(
         &self,
         device: &DeviceId,
@@ -130,10 +133,15 @@ impl Cluster {
         let listed = written(&check_name(name)?.segments);
         let hold_ms = |kind: &DeviceType| kind.readings.get(&listed)?.hold_ms;
         let kind = self.type_if(device, |kind| hold_ms(kind).is_some()).await?;
-        let Some(hold_ms) = kind.and_then(|it| hold_ms(it.device_type()?)) else {
-            return self.buckets(device, name, times, grid).await;
-        };
         check_length(&times, grid)?;
+        let mut omitted = Omissions::default();
+        let Some(hold_ms) = kind.and_then(|it| hold_ms(it.device_type()?)) else {
+            let (found, kept_from) =
+                self.filled(device, name, times.clone(), grid, Some(&mut omitted)).await?;
+            let mut buckets = found.with_gaps(grid, &times);
+            omitted.mark(&mut buckets, grid);
+            return Ok(Summary { buckets, kept_from, held_until: None });
+        };
         if grid.every_ms() > HOUR_MS && !grid.every_ms().is_multiple_of(HOUR_MS) {
             let problem = "for a step reading, use at most an hour, or whole hours".to_owned();
             return Err(Error::Invalid { field: "every".to_owned(), problem });
@@ -141,12 +149,14 @@ impl Cluster {
         let earlier = times.start.minus_ms(hold_ms)..times.start;
         let before = self.last_reading(device, name, earlier).await?;
         let fine = grid_of(grid.every_ms().min(HOUR_MS)).with_areas();
-        let (parts, kept_from) = self.filled(device, name, times.clone(), fine).await?;
+        let (parts, kept_from) =
+            self.filled(device, name, times.clone(), fine, Some(&mut omitted)).await?;
         let parts = self.with_areas(device, name, parts.into_vec()).await?;
         let last = parts.last().and_then(last_of).or_else(|| before.clone());
         let held_until = last.map_or(times.start, |(at, _)| at.plus_ms(hold_ms));
         let past = times.start..times.end.min(self.now());
-        let buckets = steps::held(before, parts, hold_ms, grid, &past).with_gaps(grid, &times);
+        let mut buckets = steps::held(before, parts, hold_ms, grid, &past).with_gaps(grid, &times);
+        omitted.mark(&mut buckets, grid);
         Ok(Summary { buckets, kept_from, held_until: Some(held_until) })
     }
 
@@ -185,6 +195,7 @@ impl Cluster {
         name: &str,
         times: Range<LogTime>,
         grid: Grid,
+        mut omitted: Option<&mut Omissions>,
     ) -> Result<(Buckets, Option<LogTime>), Error> {
         check_name(name)?;
         let (mut buckets, mut kept_from) = (Buckets::default(), None);
@@ -198,9 +209,13 @@ impl Cluster {
             grid: Some(grid),
             progress: None,
             start: HistoryCutoff::default(),
+            with_omissions: omitted.is_some().then_some(true),
         };
         loop {
             let page = self.read(shard, read.clone()).await?;
+            if let Some(omitted) = &mut omitted {
+                omitted.merge(page.omitted.unwrap_or_default());
+            }
             buckets.extend(page.buckets);
             (read.after, read.progress, kept_from) =
                 (page.next, page.progress, page.kept_from.max(kept_from));

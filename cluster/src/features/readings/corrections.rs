@@ -8,7 +8,7 @@ use drover_core::ids::{DeviceId, LogTime, Offset};
 use drover_core::json::{parse_value, render_value};
 use drover_core::operations::Import;
 use drover_core::readings::corrections::{
-    Action, CORRECTIONS_MAX, Corrections, PERIOD_MS_MAX, Selection,
+    Action, CORRECTIONS_MAX, Corrections, PERIOD_MS_MAX, REASON_CHARACTERS_MAX, Selection,
 };
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Bucket, import, is_reading, nested, written};
@@ -25,7 +25,7 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The result of a correction.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Corrected {
     /// `None`: no reading was selected, and nothing has changed.
     pub id: Option<Offset>,
@@ -33,6 +33,10 @@ pub struct Corrected {
     pub deleted: u64,
     /// The correction is durable, but the hours of rollups do not have it yet.
     pub is_pending: bool,
+    /// The readings of formulas that it covers too.
+    pub results: Vec<String>,
+    /// The assets that compute from any of these readings. Their stored results stay.
+    pub assets: Vec<DeviceId>,
 }
 
 fn invalid(field: &str, problem: impl Into<String>) -> Error {
@@ -48,6 +52,8 @@ impl Cluster {
     }
 
     /// Hides the selected readings that have arrived so far. The period has at most 31 days. After an error, repeat the call.
+    ///
+    /// Without [`Selection::results`], it covers those of the device's type.
     pub async fn delete_readings(
         &self,
         device: &DeviceId,
@@ -67,6 +73,7 @@ impl Cluster {
                 "give finite numbers. With both, it deletes what is outside them, so give the smaller one here",
             ));
         }
+        let selection = self.completed(device, selection).await?;
         self.correct(device, Action::Delete, selection, None).await
     }
 
@@ -77,6 +84,7 @@ impl Cluster {
         name: &str,
         at: LogTime,
         json: &str,
+        reason: Option<String>,
     ) -> Result<Corrected, Error> {
         self.check_unscoped()?;
         let path = check_name(name)?.segments;
@@ -101,7 +109,9 @@ impl Cluster {
         if let Some(problem) = problem.or_else(|| Some(samples.conflicts().next()?.1)) {
             return Err(invalid("value", problem));
         }
-        let selection = Selection { name, times: at..at.plus_ms(1), below: None, above: None };
+        let selection =
+            Selection { name, times: at..at.plus_ms(1), reason, ..Selection::default() };
+        let selection = self.completed(device, selection).await?;
         self.correct(device, Action::Set, selection, samples.bodies().pop()).await
     }
 
@@ -112,6 +122,23 @@ impl Cluster {
         let found = found.find(|it| it.offset == id);
         let found = found.ok_or_else(|| invalid("number", "the device has no such correction"))?;
         self.correct(device, Action::Undo(id), found.selection, None).await
+    }
+
+    /// Checks the reason, and finds the results.
+    async fn completed(&self, device: &DeviceId, mut it: Selection) -> Result<Selection, Error> {
+        it.reason = it.reason.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
+        let reason = it.reason.as_deref().unwrap_or_default();
+        if reason.chars().count() > REASON_CHARACTERS_MAX || reason.contains(char::is_control) {
+            let problem = format!("use one line of at most {REASON_CHARACTERS_MAX} characters");
+            return Err(invalid("reason", problem));
+        }
+        if it.results.is_none() {
+            let kind = self.type_if(device, |kind| kind.any_formulas().is_some()).await?;
+            let formulas = kind.as_ref().and_then(|kind| kind.device_type()?.any_formulas());
+            it.results = formulas.map(|all| all.results_of(&it.name));
+        }
+        it.results.take_if(|results| results.is_empty());
+        Ok(it)
     }
 
     /// `body`: the import that follows the correction.
@@ -171,12 +198,14 @@ impl Cluster {
         };
         let mut later = self.corrections(device).await?.0.into_iter().map(|it| it.offset);
         let id = later.find(|offset| Some(*offset) >= seen.imported);
+        let results = selection.results.clone().unwrap_or_default();
+        let assets = Box::pin(self.assets_reading(device, &selection)).await?;
         if !self.await_rollups(device, id).await {
-            return Ok(Corrected { id, deleted: 0, is_pending: true });
+            return Ok(Corrected { id, deleted: 0, is_pending: true, results, assets });
         }
         let after = self.hours_of(device, &selection, selection.times.clone()).await?;
         let deleted = (count + u64::from(body.is_some())).saturating_sub(self::count(&after));
-        Ok(Corrected { id, deleted, is_pending: false })
+        Ok(Corrected { id, deleted, is_pending: false, results, assets })
     }
 
     async fn hours_of(

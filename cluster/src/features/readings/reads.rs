@@ -13,7 +13,7 @@ use drover_core::query::budget::OverBudget;
 use drover_core::query::{AssetUse, Path, Target};
 use drover_core::readings::corrections::Corrections;
 use drover_core::readings::position::{Coordinates, Search};
-use drover_core::readings::{Bucket, Grid, Reading};
+use drover_core::readings::{Bucket, Grid, Reading, written};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
@@ -74,6 +74,9 @@ pub(crate) struct ReadSeries {
     pub(crate) progress: Option<Progress>,
     #[n(7)]
     pub(crate) start: HistoryCutoff,
+    /// Set to ask for the omissions of the buckets, which costs another read of the rollups.
+    #[n(8)]
+    pub(crate) with_omissions: Option<bool>,
 }
 
 impl Read for ReadSeries {
@@ -93,6 +96,13 @@ impl Read for ReadSeries {
         let is_expired = |it: &Bucket| it.times.is_some_and(|(first, _)| first < chart.rolled_from);
         if page.buckets.iter().any(is_expired) {
             page.kept_from = page.kept_from.max(Some(chart.rolled_from));
+        }
+        if self.with_omissions.is_none() {
+            page.omitted = None;
+        } else if page.next.is_none() {
+            // On the last page, the rollups have all that was sealed during the read.
+            let rolled = at_length(|| subject.omissions(&written(path), times))?;
+            page.omitted.get_or_insert_default().merge(rolled);
         }
         Ok(page)
     }

@@ -15,7 +15,10 @@ use drover_core::ids::{DeviceId, LogTime, Offset, TruncationCount};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::Reading;
 use drover_core::readings::clock::AHEAD_MS_MAX;
-use drover_core::readings::rollup::{Admitted, DAY_MS, Day, HOUR_MS, OpenDay};
+use drover_core::readings::omissions::Omissions;
+use drover_core::readings::rollup::{
+    Admitted, DAY_MS, Day, HOUR_MS, NAMES_MAX, OpenDay, READ_NAMES_MAX,
+};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
@@ -359,6 +362,7 @@ impl ReadSummary {
         let add = |days: &mut Vec<(LogTime, Day)>,
                    rollups::Stored { midnight, generation, mut day }| {
             day.retain(|name| self.wants(name));
+            day.others = None;
             let found = day.names().count();
             day.has_others &= self.names.as_ref().is_none_or(|names| found < names.len());
             day.exclude_others();
@@ -384,9 +388,7 @@ impl ReadSummary {
             }
         }
         // A day that had no room for a wanted name begins a step, which reads the messages instead.
-        if self.names.is_some()
-            && let Some(&(lacking, _)) = days.iter().find(|(_, day)| day.has_others)
-        {
+        if let Some(&(lacking, _)) = days.iter().find(|(_, day)| day.has_others) {
             if lacking > times.start {
                 days.retain(|(midnight, _)| *midnight < lacking);
                 times.end = lacking;
@@ -420,12 +422,19 @@ impl ReadSummary {
         let from = from.max(start.offset);
         let wanted = measured::Wanted { device: &place.device, source, times, from };
         let (mut messages, after) = measured::page(view.store, view.shard, &wanted)?;
+        let mut omitted = BTreeMap::<LogTime, Omissions>::new();
         if !messages.is_empty() {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
+            subject.since(start).corrected()?.for_omitted(&messages, |_, sample, name, cause| {
+                if wanted.times.contains(&sample.time) && self.wants(name) {
+                    let midnight = LogTime::new(sample.time.get() / DAY_MS * DAY_MS);
+                    omitted.entry(midnight).or_default().add_sample(sample, name, cause);
+                }
+            });
             corrections::mark_all(view.store, view.shard, &mut messages)?;
         }
-        let (mut entries, last) = self.days(&wanted.times, &messages, start);
+        let (mut entries, last) = self.days(&wanted.times, &messages, start, omitted);
         if state::stream(view.store, view.shard)?.truncations != TruncationCount::default() {
             let losses = Subject::new(view.store, view.shard, &place.device)?.losses()?;
             if losses.since(truncations, from, &wanted.times).is_some() {
@@ -468,8 +477,10 @@ impl ReadSummary {
         times: &Range<LogTime>,
         messages: &[StoredMessage],
         start: HistoryCutoff,
+        mut omitted: BTreeMap<LogTime, Omissions>,
     ) -> (Vec<Entry>, Option<Offset>) {
         let (mut days, mut bytes, mut last) = (BTreeMap::<LogTime, OpenDay>::new(), 0, None);
+        days.extend(omitted.keys().map(|it| (*it, OpenDay::after(Admitted::default()))));
         for message in messages {
             let _turn = parsing_turn(message);
             let all = samples(message);
@@ -482,7 +493,9 @@ impl ReadSummary {
                     bytes += day.bytes();
                     day
                 });
-                bytes += day.add(sample, |name| self.wants(name));
+                // One message can have many days, and a step ends only after it.
+                let names_max = if bytes < 4 * STEP_BYTES { READ_NAMES_MAX } else { NAMES_MAX };
+                bytes += day.add_within(sample, |name| self.wants(name), names_max);
             }
             if bytes >= STEP_BYTES {
                 last = Some(message.offset);
@@ -492,6 +505,8 @@ impl ReadSummary {
         let entry = |(midnight, day): (LogTime, OpenDay)| {
             let mut day = day.close(Offset::default());
             day.exclude_others();
+            day.others = None;
+            day.omit(omitted.remove(&midnight).unwrap_or_default());
             Entry::Day(midnight, day)
         };
         (days.into_iter().map(entry).collect(), last)

@@ -5,6 +5,7 @@ use std::ops::Range;
 use drover_core::ids::{LogTime, Offset, TruncationCount};
 use drover_core::message::{Source, Sources};
 use drover_core::query::Segment;
+use drover_core::readings::omissions::Omissions;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::steps::Area;
 use drover_core::readings::{self, Bucket, Buckets, Grid};
@@ -79,7 +80,7 @@ impl Subject<'_> {
                 }
             }
             let lost_until = |progress| self.lost_until(view, chart, progress);
-            let (mut after, mut cost) = (after, 0);
+            let (mut after, mut cost, rolled_from) = (after, 0, self.rollups_from(chart)?);
             for (times, source, from) in
                 chart.passes(progress).into_iter().skip(progress.pass.into())
             {
@@ -88,7 +89,10 @@ impl Subject<'_> {
                 let chart = Chart { times, ..chart.clone() };
                 while let Some((run, opened)) = runs.next_opened()? {
                     let last = opened.last();
-                    cost += self.add(&mut buckets, &chart, &name, &run, opened)?;
+                    // Only rollups and bodies know what a column lacks.
+                    let has_columns = self.owns(&run) && run.times().start >= rolled_from;
+                    let found = (&mut buckets, page.omitted.get_or_insert_default());
+                    cost += self.add(found, &chart, &name, (&run, has_columns), opened)?;
                     if cost >= PARSED_BYTES_MAX {
                         page.kept_from = page.kept_from.max(lost_until(progress)?);
                         return Ok(ReadingsPage {
@@ -109,6 +113,12 @@ impl Subject<'_> {
         Ok(found)
     }
 
+    /// From when on the reader may use rollups.
+    fn rollups_from(&self, chart: &Chart<'_>) -> Result<LogTime, Error> {
+        let boundary = rollups::boundary(self.storage, self.shard, self.device)?;
+        Ok(boundary.max(self.start.rollups_from()).max(chart.rolled_from))
+    }
+
     /// The buckets from rollups, and what they cover. `None`: rollups cannot answer.
     fn rolled(
         &self,
@@ -118,9 +128,8 @@ impl Subject<'_> {
         kept_from: Option<LogTime>,
         until: Option<LogTime>,
     ) -> Result<Option<(Buckets, Progress)>, Error> {
-        let boundary = rollups::boundary(self.storage, self.shard, self.device)?;
-        let boundary = boundary.max(self.start.rollups_from()).max(chart.rolled_from);
-        let progress = Progress { boundary, until, ..Progress::default() };
+        let progress =
+            Progress { boundary: self.rollups_from(chart)?, until, ..Progress::default() };
         let hours = chart.hours(progress);
         let Some(hours) = hours.filter(|_| view.sealed.rolled_until() > Offset::default()) else {
             return Ok(None);
@@ -161,15 +170,15 @@ impl Subject<'_> {
     /// Adds the readings of a run, and returns what that has cost.
     fn add(
         &self,
-        buckets: &mut Buckets,
+        (buckets, omitted): (&mut Buckets, &mut Omissions),
         chart: &Chart<'_>,
         name: &str,
-        run: &Run,
+        (run, has_columns): (&Run, bool),
         opened: Opened<'_>,
     ) -> Result<u64, Error> {
         if let Opened::Rows(segment, rows) = &opened
             && segment.has_all(Sources::of(run.source()))
-            && self.owns(run)
+            && has_columns
         {
             let mut numbers = segment.numbers()?;
             match numbers.column(name) {
@@ -205,7 +214,13 @@ impl Subject<'_> {
                 }
             }
         }
-        self.for_samples(&opened.messages()?, |_, sample| {
+        let messages = opened.messages()?;
+        self.for_omitted(&messages, |_, sample, lacking, cause| {
+            if lacking == name && chart.times.contains(&sample.time) {
+                omitted.add_sample(sample, name, cause);
+            }
+        });
+        self.for_samples(&messages, |_, sample| {
             if let Some(value) = readings::find(&sample.values, chart.path)
                 && chart.times.contains(&sample.time)
             {

@@ -14,6 +14,7 @@ pub(crate) mod losses;
 pub mod manifest;
 pub mod measured;
 pub mod occupancy;
+mod omissions;
 pub mod positions;
 pub mod readings;
 pub mod rollups;

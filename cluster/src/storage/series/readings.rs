@@ -11,6 +11,8 @@ use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::Segment;
 use drover_core::readings::clock::LATE_MS;
 use drover_core::readings::corrections::Corrections;
+use drover_core::readings::last_values::LastValues;
+use drover_core::readings::rollup::READ_NAMES_MAX;
 use drover_core::readings::samples::Sample;
 use drover_core::readings::{self, Clock, Reading};
 
@@ -30,8 +32,6 @@ use crate::wire::readings::ReadingsPage;
 const NEWEST: PageLimit =
     PageLimit { messages: 5_000, bytes: 4 * 1024 * 1024, sources: Sources::TELEMETRY };
 const NEWEST_DAYS: usize = 31;
-/// Limit of names in an answer with the newest readings.
-const NAMES_MAX: usize = 1_000;
 /// When a page has parsed this much, it ends at the time that it has reached.
 pub(super) const PARSED_BYTES_MAX: u64 = 2 * 1024 * 1024;
 pub(crate) const SOURCES: [Source; 2] = [Source::Telemetry, Source::Imports];
@@ -39,6 +39,8 @@ pub(super) const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
 
 /// The newest reading of each name.
 type Newest = BTreeMap<String, Reading>;
+/// The names that a read asks for. `None`: all.
+type Names<'a> = Option<&'a [String]>;
 
 /// A device, without the former devices of its id.
 #[derive(Clone)]
@@ -121,7 +123,7 @@ impl<'a> Subject<'a> {
         for stored in later.filter(|stored| self.has(stored.generation)) {
             let _turn = parsing_turn(stored);
             let mut all = samples(stored);
-            filter.hide(stored, &mut all);
+            filter.hide(stored, &mut all, &mut |_, _, _| {});
             for sample in all.iter().filter(|sample| !self.start.hides(stored, sample)) {
                 look(stored, sample);
             }
@@ -207,14 +209,22 @@ impl<'a> Subject<'a> {
             |all: &Newest| names.is_none_or(|it| it.iter().any(|name| !all.contains_key(name)));
         let mut newest = between_truncations(storage, shard, |view| {
             let mut newest = Newest::new();
-            let has_telemetry = self.add_unsealed(view, &mut newest, &lacks)?;
+            let has_telemetry = self.add_unsealed(view, &mut newest, names, &lacks)?;
             if self.start.ahead.is_some() {
                 // The scope may have to do without rollups for years.
-                self.add_messages(&mut newest, &stream::newest(storage, shard, device, NEWEST)?);
+                self.add_messages(
+                    &mut newest,
+                    names,
+                    &stream::newest(storage, shard, device, NEWEST)?,
+                );
             } else if !has_telemetry {
                 // The last message tells the state of the clock, which rollups do not know.
                 let limit = PageLimit { messages: 1, ..NEWEST };
-                self.add_messages(&mut newest, &stream::newest(storage, shard, device, limit)?);
+                self.add_messages(
+                    &mut newest,
+                    names,
+                    &stream::newest(storage, shard, device, limit)?,
+                );
             }
             Ok(newest)
         })?;
@@ -224,7 +234,7 @@ impl<'a> Subject<'a> {
             for source in SOURCES {
                 let (times, from) = (self.start.at..unmixed, self.start.offset);
                 let wanted = Wanted { device, source, times, from };
-                self.add_messages(&mut newest, &measured::page(storage, shard, &wanted)?.0);
+                self.add_messages(&mut newest, names, &measured::page(storage, shard, &wanted)?.0);
             }
         }
         // The recent days come first, because a reader of all days loads many at once.
@@ -234,7 +244,7 @@ impl<'a> Subject<'a> {
                        stored: rollups::Stored| {
                 let all = all.get_or_insert_with(|| newest.clone());
                 if self.has(stored.generation) {
-                    add_last(all, &stored, unmixed);
+                    add_last(all, names, &stored, unmixed);
                 }
                 days.push(stored.midnight);
                 count == NEWEST_DAYS || lacks(all)
@@ -248,12 +258,12 @@ impl<'a> Subject<'a> {
         Ok(newest.into_values().collect())
     }
 
-    fn add_messages(&self, newest: &mut Newest, messages: &[StoredMessage]) {
+    fn add_messages(&self, newest: &mut Newest, names: Names<'_>, messages: &[StoredMessage]) {
         self.for_samples(messages, |stored, sample| {
             readings::visit(&sample.values, &mut |name, value| {
                 let is_later =
                     |known: &Reading| (known.at, known.offset) <= (sample.time, stored.offset);
-                if newest.get(name).map_or(newest.len() < NAMES_MAX, is_later) {
+                if newest.get(name).map_or_else(|| has_room(newest, names, name), is_later) {
                     newest.insert(name.to_owned(), reading(stored, sample, name, value));
                 }
                 ControlFlow::Continue(())
@@ -267,6 +277,7 @@ impl<'a> Subject<'a> {
         &self,
         view: &View,
         newest: &mut Newest,
+        names: Names<'_>,
         lacks: &dyn Fn(&Newest) -> bool,
     ) -> Result<bool, Error> {
         let Self { storage, shard, device, .. } = *self;
@@ -290,7 +301,7 @@ impl<'a> Subject<'a> {
                         opened.map(Opened::messages).transpose()?.unwrap_or_default();
                     messages.reverse();
                     has_telemetry |= source == Source::Telemetry && !messages.is_empty();
-                    self.add_messages(newest, &messages);
+                    self.add_messages(newest, names, &messages);
                 }
             }
         }
@@ -298,15 +309,18 @@ impl<'a> Subject<'a> {
     }
 }
 
+/// Other names never crowd out one that was asked for.
+fn has_room(newest: &Newest, names: Names<'_>, name: &str) -> bool {
+    newest.len() < READ_NAMES_MAX || names.is_some_and(|all| all.iter().any(|it| it == name))
+}
+
 /// Adds the last readings of a day, unless later ones are known or they are older than `since`.
-fn add_last(newest: &mut Newest, stored: &rollups::Stored, since: LogTime) {
-    let next_day = stored.midnight.plus_ms(readings::rollup::DAY_MS);
-    for name in stored.day.names() {
+fn add_last(newest: &mut Newest, names: Names<'_>, stored: &rollups::Stored, since: LogTime) {
+    let (day, next_day) = (&stored.day, stored.midnight.plus_ms(readings::rollup::DAY_MS));
+    for name in day.names().chain(day.others.iter().flat_map(LastValues::names)) {
         let known = newest.get(name).map(|known| known.at);
-        if known.map_or(newest.len() < NAMES_MAX, |known| known < next_day)
-            && let Some(hours) = stored.day.total(name)
-            && let Some(day) = hours.buckets(stored.midnight, &EVER, |_| stored.midnight).pop()
-            && let Some(((_, at), value)) = day.times.zip(day.last)
+        if known.map_or_else(|| has_room(newest, names, name), |known| known < next_day)
+            && let Some((at, value)) = day.last(name, stored.midnight)
             && known < Some(at)
             && at >= since
         {

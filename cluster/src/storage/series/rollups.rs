@@ -14,16 +14,18 @@ use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::readings::boundaries::{RetentionBoundaries, Weigh, sender};
-use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
+use drover_core::readings::corrections::Corrections;
+use drover_core::readings::omissions::Omissions;
+use drover_core::readings::rollup::{Admitted, DAY_MS, Day, OpenDay};
 use drover_core::readings::samples::Sample;
 use drover_core::shard_operations::{Replace, Replacement};
 use drover_proto::record::{Pair, Rollups};
 use prost::Message as _;
 
-use super::extents;
 use super::readings::Subject;
 use super::segments::encoded::Encoded;
 use super::stream::between_truncations;
+use super::{extents, omissions};
 use crate::storage::engine::files::{self, Checked, blocks};
 use crate::storage::records::state::{self, decoded};
 use crate::storage::records::tag_history;
@@ -618,6 +620,35 @@ impl<'a> Roller<'a> {
         if self.open_bytes > OPEN_BYTES_MAX {
             self.closed.extend(self.open.keys().copied().zip(self.done.len()..));
             self.close_days();
+        }
+    }
+
+    /// Adds the values that these messages have outside their ranges. It follows [`Self::add`].
+    pub(super) fn add_omissions(&mut self, messages: &[StoredMessage]) {
+        self.close_days();
+        let (none, offsets) = (Corrections::default(), self.offsets.clone());
+        let filter = none.filter();
+        for own in messages.chunk_by(|one, next| one.device == next.device) {
+            let (device, mut days) = (&own[0].device, BTreeMap::<DayKey, Omissions>::new());
+            self.start = None;
+            for stored in own.iter().filter(|it| offsets.contains(&it.offset)) {
+                omissions::in_message(stored, &filter, &mut |sample, name, cause| match self
+                    .generation_of(stored, sample)
+                {
+                    Ok(generation) => {
+                        let place = (day_of(sample.time), generation.get());
+                        days.entry(place).or_default().add_sample(sample, name, cause);
+                    }
+                    Err(error) => self.failure = Some(error),
+                });
+            }
+            for (place, omitted) in days.split_off(&(self.boundaries.day(device), 0)) {
+                let mut day = OpenDay::after(Admitted::default()).close(offsets.end);
+                day.omit(omitted);
+                let pair = Pair { key: key(device, place).into(), value: record::encode(&day) };
+                self.room = self.room.and_then(|room| room.checked_sub(pair.encoded_len()));
+                self.done.push(pair);
+            }
         }
     }
 

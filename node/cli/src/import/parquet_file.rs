@@ -185,7 +185,7 @@ fn add_message(number: u64, row: &[(String, Field)], batches: &mut Batches) -> R
         computed::add(results, &mut all);
     }
     if let Some(violated) = property(ranges::PROPERTY) {
-        ranges::apply(violated, &mut all);
+        ranges::apply(violated, property(ranges::RESULTS), &mut all, &mut |_, _, _| {});
     }
     all.into_iter().try_for_each(|sample| {
         let values = render_value(&sample.values);

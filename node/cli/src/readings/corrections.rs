@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use drover_base::clock;
 use drover_core::json::parse_value;
 use drover_core::query::{Path, Segment};
-use drover_core::readings::corrections::PERIOD_MS_MAX;
+use drover_core::readings::corrections::{PERIOD_MS_MAX, REASON_CHARACTERS_MAX};
 use drover_core::readings::{is_reading, nested, written};
 use drover_proto::admin::{
     CorrectionResult, DeleteReadingsRequest, DeviceSamples, ImportReadingsRequest,
@@ -22,7 +22,7 @@ const HOUR_S: i64 = 3_600;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Delete wrong readings of one name. Their messages stay, and you can undo it.
+    /// Delete wrong readings of one name, and what formulas have computed from them. Their messages stay, and you can undo it.
     Delete {
         #[command(flatten)]
         device: Device,
@@ -35,6 +35,11 @@ pub(super) enum Command {
         /// Only numbers above this one. With --below, both kinds are deleted.
         #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
         above: Option<f64>,
+        #[command(flatten)]
+        why: Reason,
+        /// Keep what formulas have computed from them.
+        #[arg(long)]
+        keep_results: bool,
     },
     /// Replace the reading of one time, or add one.
     Set {
@@ -47,6 +52,8 @@ pub(super) enum Command {
         /// The time of the reading (2026-11-22T10:00:00Z). Milliseconds are needed only if that second has several.
         #[arg(long, value_name = "TIME")]
         at: String,
+        #[command(flatten)]
+        why: Reason,
     },
     /// Copy the readings of a name to another one, and then delete them.
     Rename {
@@ -78,6 +85,13 @@ pub(super) struct Device {
     /// A module of the device.
     #[arg(long, value_name = "MODULE", default_value = "", hide_default_value = true)]
     module: String,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Reason {
+    /// Why. Everyone who reads those hours sees it, customers included.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    reason: String,
 }
 
 #[derive(Debug, Args)]
@@ -118,14 +132,31 @@ pub(super) async fn call(
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     match command {
-        Command::Delete { device, name, period, below, above } => {
-            delete(client, (&device, &name), &period.parts()?, [below, above], out).await
+        Command::Delete {
+            device,
+            name,
+            period,
+            below,
+            above,
+            why: Reason { reason },
+            keep_results,
+        } => {
+            let what = DeleteReadingsRequest {
+                name,
+                below,
+                above,
+                reason,
+                keep_results,
+                ..DeleteReadingsRequest::default()
+            };
+            delete(client, device, what, &period.parts()?, out).await
         }
-        Command::Set { device: Device { id, module }, name, value, at } => {
+        Command::Set { device: Device { id, module }, name, value, at, why: Reason { reason } } => {
             let is_json = parse_value(value.as_bytes()).is_ok_and(|it| is_reading(&it));
             let value = if is_json { value } else { serde_json::Value::from(value).to_string() };
             let time = Some(time(&at, clock::unix_ms())?);
-            let request = SetReadingRequest { device_id: id, module_id: module, name, time, value };
+            let request =
+                SetReadingRequest { device_id: id, module_id: module, name, time, value, reason };
             let done = client.call(request).await?;
             let text = match done.deleted {
                 0 if !done.pending => {
@@ -135,7 +166,8 @@ pub(super) async fn call(
                 count => format!("Replaced {}", counted(count, "reading")),
             };
             let kind = if is_json { "" } else { ". The new value is a text, not a number" };
-            report(&done, &format!("{text}{kind}"), out)
+            report(&done, &format!("{text}{kind}"), out)?;
+            report_results(&done, out)
         }
         Command::Rename { device, name, new_name, period } => {
             let parts = period.parts()?;
@@ -143,7 +175,15 @@ pub(super) async fn call(
             if out.form() != Form::Json {
                 out.line(&format!("Copied {} to {new_name}.", counted(copied, "reading")))?;
             }
-            delete(client, (&device, &name), &parts, [None, None], out).await
+            let reason =
+                format!("renamed to {new_name}").chars().take(REASON_CHARACTERS_MAX).collect();
+            let what = DeleteReadingsRequest {
+                name,
+                reason,
+                keep_results: true,
+                ..DeleteReadingsRequest::default()
+            };
+            delete(client, device, what, &parts, out).await
         }
         Command::Corrections { device } => list(client, device, out).await,
         Command::Undo { device, numbers } => {
@@ -168,25 +208,40 @@ fn report(done: &CorrectionResult, text: &str, out: &mut Output<'_>) -> Result<(
     out.line(&format!("{text}{number}.{pending}"))
 }
 
+fn report_results(done: &CorrectionResult, out: &mut Output<'_>) -> Result<(), Failure> {
+    if out.form() == Form::Json || done.deleted == 0 && !done.pending {
+        return Ok(());
+    }
+    if !done.results.is_empty() {
+        out.line(&format!("Also deleted their results: {}.", done.results.join(", ")))?;
+    }
+    if !done.assets.is_empty() {
+        let assets = done.assets.join(", ");
+        out.line(&format!("The stored results of assets stay. Correct those of {assets} too."))?;
+    }
+    Ok(())
+}
+
+/// `what` lacks the device and the period.
 async fn delete(
     client: &Client,
-    (device, name): (&Device, &str),
+    device: Device,
+    what: DeleteReadingsRequest,
     parts: &[(Timestamp, Timestamp)],
-    [below, above]: [Option<f64>; 2],
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let mut has_deleted = false;
     for (from, until) in parts {
         let Device { id: device_id, module: module_id } = device.clone();
-        let (name, from, until) = (name.to_owned(), Some(*from), Some(*until));
-        let request =
-            DeleteReadingsRequest { device_id, module_id, name, from, until, below, above };
+        let (from, until) = (Some(*from), Some(*until));
+        let request = DeleteReadingsRequest { device_id, module_id, from, until, ..what.clone() };
         let done = client.call(request).await?;
         if done.number.is_some() {
             has_deleted = true;
             let what =
                 if done.pending { "them".to_owned() } else { counted(done.deleted, "reading") };
             report(&done, &format!("Deleted {what}"), out)?;
+            report_results(&done, out)?;
         }
     }
     if has_deleted {
@@ -286,7 +341,8 @@ async fn list(client: &Client, device: Device, out: &mut Output<'_>) -> Result<(
     if out.form() == Form::Json {
         return all.iter().try_for_each(|it| out.json(&json::of(it)));
     }
-    let mut table = Table::new(&["NUMBER", "MADE", "NAME", "FROM", "UNTIL", "CHANGE"]);
+    let mut table =
+        Table::new(&["NUMBER", "MADE", "NAME", "FROM", "UNTIL", "CHANGE", "RESULTS", "REASON"]);
     for it in all {
         let bounds = [("below", it.below), ("above", it.above)].into_iter();
         let bounds = bounds.filter_map(|(word, bound)| Some(format!(" {word} {}", bound?)));
@@ -301,6 +357,8 @@ async fn list(client: &Client, device: Device, out: &mut Output<'_>) -> Result<(
             from,
             until,
             format!("{action}{bounds}{undone}"),
+            it.results.join(", "),
+            it.reason,
         ]);
     }
     out.table(&table)

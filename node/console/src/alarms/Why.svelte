@@ -190,6 +190,7 @@
       buckets={series.buckets}
       every={series.every}
       keptFrom={series.keptFrom}
+      lacks={series.lacks}
       times={near}
       height={150}
       bind:width

@@ -148,6 +148,7 @@
     buckets={series.buckets}
     every={series.every}
     keptFrom={series.keptFrom}
+    lacks={series.lacks}
     increase={series.increase}
     lanes={isAsset ? [alarmLane] : [alarmLane, ...happened.lanes]}
     limits={limits.all}

@@ -5,7 +5,7 @@ import 'uplot/dist/uPlot.min.css';
 
 import { never, soon } from './paint';
 import { drawable, fitWithin, grid, type Axis, type Scale } from './scale';
-import type { Bucket } from './series.svelte';
+import type { Bucket, Lack } from './series.svelte';
 import { STROKES } from './strokes';
 import { digits, number } from './text';
 import { colour } from './theme.svelte';
@@ -44,6 +44,7 @@ export interface Line {
   isExact?: boolean;
   states?: Record<string, string>;
   buckets: Bucket[];
+  lacks?: Lack[];
   every: number;
   pace?: number;
 }
@@ -57,6 +58,8 @@ export interface Picture {
   others: Line[];
   /** Retention has removed the messages before this time. */
   keptFrom?: number;
+  /** Times in which a line lacks readings. */
+  incomplete: Mark[];
   from: number;
   until: number;
   places: number;
@@ -252,6 +255,7 @@ export class Plot {
     }
     for (const [begin, end] of this.#gaps) this.#drawGap(begin, end);
     this.#drawCut();
+    this.#drawIncomplete();
     if ([this.#picture, ...this.#picture.others].some(({ buckets }) => buckets.length)) this.#drawSteps();
     // After the lines of the grid, which would erase parts of the letters.
     for (const [begin, end] of this.#gaps) this.#labelGap(begin, end);
@@ -386,6 +390,17 @@ export class Plot {
     context.fillStyle = colour('ink3');
     context.fillText(isAway ? 'not connected' : 'no data', 0, 0);
     context.restore();
+  }
+
+  /** A strip along the top, so that the line does not look whole. */
+  #drawIncomplete(): void {
+    const { left, top } = this.#box(),
+      context = this.#chart.ctx;
+    context.fillStyle = colour('s2');
+    for (const { from, until = from } of this.#picture.incomplete) {
+      const x = Math.max(left, this.#x(from));
+      context.fillRect(x, top, Math.max(3, this.#x(Math.min(until, this.#picture.until)) - x), 5);
+    }
   }
 
   /** Marks where retention has removed messages, so that the time before does not look like a silent device. */

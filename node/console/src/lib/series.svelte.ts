@@ -9,10 +9,10 @@ import { loaded, type Loaded } from './loaded.svelte';
 import type { Plain } from './plain';
 import { numberOf, numeral } from './readings';
 import { withState, type StateBucket } from './states';
-import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step, type Times } from './time.svelte';
+import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step, time, type Times } from './time.svelte';
 
 /** A bucket that has numbers. */
-export interface Bucket extends Required<Omit<Plain<Summary>, 'first' | 'last' | 'heldMs' | 'incomplete'>> {
+export interface Bucket extends Required<Omit<Plain<Summary>, 'first' | 'last' | 'heldMs' | 'incomplete' | 'reason'>> {
   /** Only for a step reading: how long it had a number. */
   heldMs?: number;
   first?: number;
@@ -31,7 +31,23 @@ export interface Increase {
   isIncomplete: boolean;
 }
 
+/** A bucket that lacks readings. It may have none left. */
+export interface Lack {
+  start: number;
+  reason: string;
+}
+
+export const lacksOf = (buckets: Pick<Summary, 'start' | 'reason'>[]): Lack[] =>
+  buckets.flatMap(({ start, reason }) => (reason ? [{ start: ms(start) ?? 0, reason }] : []));
+
+/** The note under a chart. Empty if nothing is missing. */
+export function lacking(lacks: Lack[]): string {
+  const reasons = [...new Set(lacks.map(({ reason }) => reason))];
+  return lacks[0] ? `Incomplete, first at ${time(lacks[0].start)}: ${reasons.join('; ')}` : '';
+}
+
 interface Course {
+  lacks: Lack[];
   /** Not empty, oldest first. */
   buckets: Bucket[];
   /** Those that begin and end with a text or a boolean. */
@@ -99,7 +115,16 @@ export async function course(
   // Hourly rollups outlive the messages.
   return !filled.length && keptFrom && every < HOUR && until - from > HOUR
     ? await course(source, from, until, HOUR, signal)
-    : { buckets, states, hasNumbers: states.length < filled.length, every, keptFrom, heldUntil, increase };
+    : {
+        buckets,
+        lacks: lacksOf(answer.buckets),
+        states,
+        hasNumbers: states.length < filled.length,
+        every,
+        keptFrom,
+        heldUntil,
+        increase,
+      };
 }
 
 /** The buckets, and for a step reading those since the hub's answer. */
@@ -115,7 +140,7 @@ function extended({ buckets, every, heldUntil = 0 }: Course, times: Times): Buck
 }
 
 export class Series {
-  #shown = $state.raw<Course>({ buckets: [], states: [], hasNumbers: false, every: SECOND });
+  #shown = $state.raw<Course>({ buckets: [], lacks: [], states: [], hasNumbers: false, every: SECOND });
   #loaded: Loaded<Course>;
   #times: () => Times;
   /** The newest readings since the buckets were asked for. The answer may be older. */
@@ -145,6 +170,9 @@ export class Series {
 
   get buckets(): Bucket[] {
     return this.#buckets;
+  }
+  get lacks(): Lack[] {
+    return this.#shown.lacks;
   }
   get increase(): Increase | undefined {
     return this.#shown.increase;

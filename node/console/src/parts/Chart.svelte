@@ -6,7 +6,7 @@
   import { figures, Plot, type Lane, type Limit, type Line, type Mark } from '../lib/plot';
   import { named, type Meaning } from '../lib/readings';
   import type { Axis } from '../lib/scale';
-  import type { Bucket, Increase } from '../lib/series.svelte';
+  import { lacking, type Bucket, type Increase, type Lack } from '../lib/series.svelte';
   import { tables } from '../lib/keys.svelte';
   import { loading } from '../lib/loaded.svelte';
   import { STROKES } from '../lib/strokes';
@@ -19,6 +19,7 @@
   interface Props extends Partial<Meaning> {
     label: string;
     buckets: Bucket[];
+    lacks?: Lack[];
     every: number;
     /** Retention has removed the messages before this time. */
     keptFrom?: number;
@@ -54,6 +55,7 @@
     increase,
     pace,
     buckets,
+    lacks = [],
     every,
     keptFrom,
     others,
@@ -74,10 +76,14 @@
   let box = $state<HTMLElement>();
   let at = $state<number | null>(null);
   let keyHeight = $state(0);
+  let noteHeight = $state(0);
   let plot: Plot | undefined;
 
   // The picture changes when it moves by a pixel, and not on a timer. A new reading does not wait for the next tick of the clock.
-  const lines = $derived<Line[]>([{ label: name, unit, decimals, isExact, states, buckets, every }, ...(others ?? [])]);
+  const lines = $derived<Line[]>([
+    { label: name, unit, decimals, isExact, states, buckets, lacks, every },
+    ...(others ?? []),
+  ]);
   const until = $derived(
     Math.max(edge(times, width), ...lines.map((line) => (times.isLive ? (line.buckets.at(-1)?.start ?? 0) : 0))),
   );
@@ -93,12 +99,18 @@
   const places = $derived(placesOf({ label: name, decimals, isExact, buckets, every }));
   const said = $derived(figures(buckets, from, until));
   const grown = $derived(increase && number(increase.value, places));
+  const shownLacks = (line: Line) =>
+    (line.lacks ?? []).filter(({ start }) => start > from - line.every && start < until);
+  const note = $derived(lacking(lines.flatMap(shownLacks).sort((a, b) => a.start - b.start)));
   const picture = $derived({
     buckets,
     every,
     pace,
     others: others ?? [],
     keptFrom,
+    incomplete: lines.flatMap((line) =>
+      shownLacks(line).map(({ start }) => ({ from: start, until: start + line.every })),
+    ),
     from,
     until,
     places,
@@ -142,10 +154,16 @@
       `${line.label} ${counts.toLowerCase()}`,
     ]);
     const cells = (bucket?: Bucket) => [bucket?.mean, bucket?.least, bucket?.greatest, bucket?.count];
-    const starts = [...new Set(found.flatMap((each) => [...each.keys()]))].sort((a, b) => a - b);
+    const marked = all.filter((line) => shownLacks(line).length),
+      reasons = marked.map((line) => new Map(shownLacks(line).map(({ start, reason }) => [start, reason])));
+    const starts = [...new Set([...found, ...reasons].flatMap((each) => [...each.keys()]))].sort((a, b) => a - b);
     return [
-      ['Time', ...heads],
-      ...starts.map((start) => [new Date(start), ...found.flatMap((each) => cells(each.get(start)))]),
+      ['Time', ...heads, ...marked.map((line) => `${line.label} incomplete`)],
+      ...starts.map((start) => [
+        new Date(start),
+        ...found.flatMap((each) => cells(each.get(start))),
+        ...reasons.map((each) => each.get(start)),
+      ]),
     ];
   }
 
@@ -201,7 +219,7 @@
 {/if}
 <figure
   class="chart"
-  style:height="{Math.max(64, height - keyHeight)}px"
+  style:height="{Math.max(64, height - keyHeight - (note ? noteHeight : 0))}px"
   bind:clientWidth={width}
   ondblclick={() => history.back()}
 >
@@ -234,6 +252,7 @@
   {/if}
   {#if (exported ?? lines).some((line) => line.buckets.length)}<Csv {name} {rows} />{/if}
 </figure>
+{#if note}<p class="lacks cut" title={note} bind:clientHeight={noteHeight}>{note}</p>{/if}
 {#if tables.shown}
   {#each lines as line, place (place)}
     <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->
@@ -270,6 +289,11 @@
   .chart {
     position: relative;
     margin: 0;
+  }
+  .lacks {
+    margin: 0;
+    font-size: 12px;
+    color: var(--t2);
   }
   .plot {
     position: absolute;

@@ -5,7 +5,7 @@
   import { tables } from '../lib/keys.svelte';
   import { loaded, loading } from '../lib/loaded.svelte';
   import { named } from '../lib/readings';
-  import { course, type Series, type Source } from '../lib/series.svelte';
+  import { course, lacking, type Series, type Source } from '../lib/series.svelte';
   import { spells, stateName, type Spell } from '../lib/states';
   import { list, short } from '../lib/text';
   import { DAY, edge, length, MINUTE, range, ticks, time } from '../lib/time.svelte';
@@ -79,6 +79,7 @@
       >{/if}
     {#if isCoarse}<span class="dim">States shorter than {length(every)} can be missing</span>{/if}
     {#if isCut}<span class="dim">Retention has removed the readings before {time(keptFrom ?? 0)}</span>{/if}
+    {#if series.lacks.length}<span class="dim">{lacking(series.lacks)}</span>{/if}
     <span class="grow"></span>
     {#if all.length}<Csv
         name={label}

@@ -122,6 +122,7 @@
       buckets={series.buckets}
       every={series.every}
       keptFrom={series.keptFrom}
+      lacks={series.lacks}
       limits={limits.all}
       {axis}
       {height}

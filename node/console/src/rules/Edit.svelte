@@ -368,6 +368,7 @@
           buckets={series.buckets}
           every={series.every}
           keptFrom={series.keptFrom}
+          lacks={series.lacks}
           limits={lines}
           summary
           height={268}

@@ -7,6 +7,7 @@ use super::{Facts, Operation};
 use crate::device::Device;
 use crate::encoding::Input;
 use crate::ids::{GenerationId, Offset};
+use crate::level::FeatureLevel;
 use crate::message::Item;
 use crate::readings::corrections::{Action, Selection};
 use crate::refusal::Refusal;
@@ -46,6 +47,12 @@ impl ImportVersion {
 
 impl Operation for Import {
     type Answer = ();
+
+    fn level(&self) -> FeatureLevel {
+        let selection = self.correction.as_deref().map(|(_, selection)| selection);
+        let is_later = selection.is_some_and(|it| it.results.is_some() || it.reason.is_some());
+        if is_later { FeatureLevel::THIRD } else { Self::LEVEL }
+    }
 
     fn facts(&self) -> Facts<'_> {
         Facts::NONE

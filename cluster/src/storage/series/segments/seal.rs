@@ -153,6 +153,7 @@ fn roll_up(
             roller.add(stored, &sample);
         }
     }
+    roller.add_omissions(&messages);
     roller.finish(job.version, times_ms)
 }
 
@@ -251,6 +252,7 @@ fn encode_within(
     let name = FileName::of(shard, offsets.clone(), version, FileKind::Segment, &file.bytes);
     let segment =
         record::Segment { last_at_ms: last_at.get(), ..describe(&name, &file, &messages, prompt) };
+    roller.add_omissions(&messages);
     let Some(mut encoded) = roller.finish(version, [unrolled_ms, last_at.get()])? else {
         return Ok(None);
     };

@@ -3,6 +3,7 @@
   import type { FleetWidget, WidgetProps } from '../../lib/dashboards';
   import { hub } from '../../lib/hub.svelte';
   import { Newest } from '../../lib/newest.svelte';
+  import { lacksOf } from '../../lib/series.svelte';
   import { counted, digits, number } from '../../lib/text';
   import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step, time } from '../../lib/time.svelte';
   import Chart from '../../parts/Chart.svelte';
@@ -88,6 +89,7 @@
     {buckets}
     every={summary.value?.every ?? SECOND}
     keptFrom={ms(summary.value?.messagesKeptFrom)}
+    lacks={lacksOf(summary.value?.incomplete ?? [])}
     counts="Devices"
     height={height - 20}
   />

@@ -42,7 +42,7 @@
   const senderOf = ({ device, module }: Source) => (module ? `${device}/${module}` : device);
   const lines = $derived(
     all.map(({ source, series, newest, limits }) => {
-      const { buckets, every, keptFrom } = series,
+      const { buckets, lacks, every, keptFrom } = series,
         meaning = newest.meaning(source.name),
         sender = (!source.module && newest.name) || senderOf(source);
       // A line is named by what sets it apart.
@@ -51,7 +51,16 @@
         : differs(({ name }) => name)
           ? `${meaning.label}, ${sender}`
           : sender;
-      return { ...meaning, name: meaning.label, label: short(label, 80), buckets, every, keptFrom, limits: limits.all };
+      return {
+        ...meaning,
+        name: meaning.label,
+        label: short(label, 80),
+        buckets,
+        lacks,
+        every,
+        keptFrom,
+        limits: limits.all,
+      };
     }),
   );
   const isState = $derived(all.map(({ source, series, newest }) => hasStates(series, newest.json(source.name))));
@@ -75,7 +84,7 @@
       {@const limits = first.limits.filter(({ label }) =>
         others.every((other) => other.limits.some((limit) => limit.label === label)),
       )}
-      {@const compared = before ? [{ ...first, ...before.line }] : []}
+      {@const compared = before ? [{ ...first, lacks: [], ...before.line }] : []}
       <Chart
         {...first}
         others={[...others, ...compared]}
