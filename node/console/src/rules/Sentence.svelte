@@ -241,7 +241,7 @@
     {:else if !draft.atMost}
       <span></span>
       <p class="dim help">
-        Without a number, actions beyond 12 an hour are ten seconds apart, and an alarm reports it.
+        Without a number, actions beyond 12 an hour wait up to ten seconds, and an alarm reports it.
       </p>
     {/if}
   {/if}
