@@ -47,7 +47,13 @@ async fn the_guide_mails_a_customer_the_hours_of_its_own_trucks() -> Result<()> 
     let mail = inbox.says_json("mail alice@north.example ").await?;
     assert_eq!(mail["subject"], "Cold chain, 2026-04-01 06:00");
     let rows = csv(&mail)?;
-    assert_eq!(rows[1..], ["truck-1,2026-03,2,740", "truck-2,2026-03,0,743"]);
+    assert_eq!(
+        rows[1..],
+        [
+            "truck-1,2026-03,2,740,0,",
+            "truck-2,2026-03,0,743,1,temperature was deleted: probe outside"
+        ]
+    );
     assert_eq!(rows, blocks(&guide, "csv")[0].lines().collect::<Vec<_>>());
     assert!(mail["html"].as_str().is_some_and(|html| html.contains(">740</td>")), "{mail}");
 
@@ -62,7 +68,7 @@ async fn the_guide_mails_a_customer_the_hours_of_its_own_trucks() -> Result<()> 
         run(&nodes, 0, &format!("users update alice --time-zone {zone}")).await?;
         run(&nodes, 0, &format!("reports send north --at 2026-02-01T06:00:00{offset}")).await?;
         let mail = inbox.says_json("mail alice@north.example ").await?;
-        assert_eq!(csv(&mail)?[2], "truck-2,2026-01,1,743", "{zone}");
+        assert_eq!(csv(&mail)?[2], "truck-2,2026-01,1,743,0,", "{zone}");
     }
 
     let two = r#"{"statement":"cold-chain","user":"alice","contact":"mail","enabled":false,
