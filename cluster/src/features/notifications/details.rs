@@ -11,7 +11,7 @@ use drover_core::change::Refusal;
 use drover_core::definitions::{self, Definition, DeviceType, Kind, Scope};
 use drover_core::document::Value;
 use drover_core::history_cutoff::Visible;
-use drover_core::ids::{DeviceId, ShardId};
+use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::query::fleet::Row;
 use drover_core::readings;
@@ -46,7 +46,9 @@ impl Subjects {
         id: &DeviceId,
         alarm: &Alarm,
     ) -> Result<Self, Error> {
-        let Some(common) = alarm.common() else { return Self::of_device(leader, id) };
+        let Some(common) = alarm.common() else {
+            return Self::at_raise(leader, id, alarm, cluster.now());
+        };
         let (mut all, mut failure) = (Vec::new(), None);
         for id in &common.devices {
             match tokio::try_join!(cluster.device(id), cluster.twin(id)) {
@@ -65,6 +67,24 @@ impl Subjects {
             all.extend(leader.read(|store, shard| Twins::default().read(store, shard, &id))?);
         }
         Ok(Self(all))
+    }
+
+    /// The same with the tags of the time when an alarm was raised. So the contacts of a later customer do not get it.
+    fn at_raise(
+        leader: &ShardLeader,
+        id: &DeviceId,
+        alarm: &Alarm,
+        now: LogTime,
+    ) -> Result<Self, Error> {
+        let mut subjects = Self::of_device(leader, id)?;
+        for Records(device, twin) in &mut subjects.0 {
+            let history = leader.read(|store, shard| tag_history::of(store, shard, device))?;
+            if !history.is_empty() {
+                let tags = history.at_raise(&twin.tags, alarm, now);
+                Arc::make_mut(twin).tags = Arc::new(tags);
+            }
+        }
+        Ok(subjects)
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> {

@@ -16,6 +16,7 @@ use minicbor::{Decode, Encode};
 
 pub use self::arrival::{Tagged, arrival};
 use self::leaves::{Path, filled, leaves, tree};
+use crate::alarm::Alarm;
 use crate::device::{Authentication, Device, DeviceSpec, Status};
 use crate::document::{Object, Value, json_size_of};
 use crate::history_cutoff::HistoryCutoff;
@@ -219,12 +220,7 @@ impl TagHistory {
         let ends: BTreeSet<_> = ends.chain([LogTime::new(u64::MAX)]).collect();
         let (mut periods, mut from) = (Vec::<Period>::new(), LogTime::default());
         for end in ends.into_iter().filter(|end| *end > LogTime::default()) {
-            let holds = |it: &&FormerValue| it.end().at >= end;
-            let written = self.rewind(present, |list| Some(&list.iter().find(holds)?.held));
-            let first = self.rewind(present, |list| {
-                Some(&list.iter().skip_while(|it| it.is_gap()).find(holds)?.held)
-            });
-            let (tags, written) = (Arc::new(filled(written.clone(), &first)), Arc::new(written));
+            let [tags, written] = self.dated(present, |it| it.at >= end).map(Arc::new);
             match periods.last_mut().filter(|last| last.written == written && last.tags == tags) {
                 Some(last) => last.times.end = end,
                 None => periods.push(Period { times: from..end, tags, written }),
@@ -232,6 +228,26 @@ impl TagHistory {
             from = end;
         }
         periods
+    }
+
+    /// The tags when an alarm was raised. A change after `now` is from a clock that was ahead, so it came earlier.
+    pub fn at_raise(&self, present: &Object, alarm: &Alarm, now: LogTime) -> Object {
+        let is_later = |end: Moment| match alarm.early_cause {
+            Some(cause) => end.offset > cause,
+            None => alarm.raised < end.at && end.at <= now,
+        };
+        let [tags, _] = self.dated(present, is_later);
+        tags
+    }
+
+    /// The tags before the changes that `is_later` chooses: with the first values of missing ones, and without them.
+    fn dated(&self, present: &Object, is_later: impl Fn(Moment) -> bool) -> [Object; 2] {
+        let holds = |it: &&FormerValue| is_later(it.end());
+        let written = self.rewind(present, |list| Some(&list.iter().find(holds)?.held));
+        let first = self.rewind(present, |list| {
+            Some(&list.iter().skip_while(|it| it.is_gap()).find(holds)?.held)
+        });
+        [filled(written.clone(), &first), written]
     }
 
     /// The moments at which a tag has replaced a value, and that of the deletion. A scope may begin at each.
