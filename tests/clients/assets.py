@@ -1,7 +1,8 @@
 """Compares formulas, assets and consumption with pandas, on generated fleets with late, repeated and missing samples.
 
 The argument is JSON: `drover` and its `options`, the `mqtt` port, the `sql` parameters of psycopg, and a `folder`.
-The test kills a node when the script says "kill". SEED selects other fleets.
+The test kills a node when the script says "kill". With `again`, the script only compares the bills of an earlier run.
+SEED selects other fleets.
 """
 import json
 import os
@@ -288,6 +289,57 @@ def check_consumption(counters):
         same(f"consumption by {per}", found.fillna(0), expected.fillna(0))
 
 
+MOVED, SWAPPED = (pandas.Timestamp(it, tz="UTC") for it in ("2020-05-02 13:07", "2020-05-03 09:00"))
+SITES = {"stays": "north", "moves": "north", "gone": "south", "reused": "south", "old": "north", "spare": ""}
+
+
+def billed():
+    """Four days of counters, with the site of each reading. `spare` has counted elsewhere before it replaces `old`."""
+    times, numbers = pandas.date_range("2020-05-01", "2020-05-05", freq="20min", tz="UTC"), random.Random(2)
+    counts = lambda: 9_000 + numpy.cumsum([numbers.randint(0, 9) for _ in times])
+    rows = pandas.concat([pandas.DataFrame({"time": times, "device": device, "wh": counts(), "site": site}) for device, site in SITES.items()], ignore_index=True)
+    rows.loc[(rows.device == "moves") & (rows.time >= MOVED), "site"] = "south"
+    rows.loc[(rows.device == "spare") & (rows.time >= SWAPPED), "site"] = "north"
+    return rows[(rows.device != "old") | (rows.time <= SWAPPED)]
+
+
+def change_meters():
+    for device, site in SITES.items():
+        drover("devices", "create", device, "--tags", json.dumps({"site": site} if site else {}))
+    billed()[["time", "device", "wh"]].to_csv(FOLDER / "bills.csv", index=False, date_format="%Y-%m-%dT%H:%M:%SZ")
+    drover("import", "readings", str(FOLDER / "bills.csv"))
+    drover("twins", "patch", "moves", "--tags", '{"site": "south"}', "--since", MOVED.isoformat())
+    drover("devices", "replace", "old", "spare")
+    for device in ("stays", "gone"):
+        drover("twins", "patch", device, "--tags", '{"site": "east"}')
+    for device in ("gone", "reused"):
+        drover("devices", "delete", device)
+    drover("devices", "create", "reused", "--tags", '{"site": "west"}')
+
+
+def check_bills():
+    rows, (since, until_) = billed(), ("2020-05-01T00:00:00Z", "2020-05-05T12:00:00Z")
+    ms = lambda times: pandas.to_datetime(times, utc=True).dt.as_unit("ms").astype("int64")
+    answer = lambda *arguments: pandas.DataFrame(map(json.loads, drover(*arguments, "--since", since, "--until", until_, "--json").splitlines()))
+    compare = lambda what, found, expected: same(what, *found.astype(float).align(expected.astype(float), fill_value=0))
+
+    steps = rows.assign(increase=-rows.groupby("device").wh.diff(-1), time=ms(rows.time.dt.tz_convert(ZONE).dt.normalize()))
+    expected = steps.groupby(["time", "site"])[["increase"]].sum()
+    found = answer("consumption", "wh", "--by", "tags.site", "--zone", ZONE)
+    compare("consumption by site", found.assign(time=ms(found.time), site=found.group).groupby(["time", "site"])[["increase"]].sum(), expected)
+    found = sql(f"SELECT time, coalesce(tags->>'site', '') AS site, increase FROM consumption('wh', 'day', '{ZONE}', '{since}', '{until_}')")
+    compare("SQL's consumption by site", found.groupby(["time", "site"]).sum(), expected)
+
+    for device in ("stays", "moves", "old", "spare"):
+        own = rows[rows.device == device]
+        hours = own.groupby(ms(own.time.dt.floor("h"))).wh.agg(["count", "max"])
+        found = sql("SELECT time, count, max FROM readings_hourly WHERE device = %s AND name = 'wh'", device)
+        compare(f"the rollups of {device}", found.set_index("time"), hours)
+        found = answer("readings", device, "wh", "--every", "1h").rename(columns={"greatest": "max"}).dropna(subset="max")
+        compare(f"the chart of {device}", found.set_index(ms(found.time))[["count", "max"]], hours)
+        compare(f"the readings of {device}", stored(device, ["wh"]), own.set_index(ms(own.time))[["wh"]])
+
+
 def apply(kind, documents):
     (FOLDER / "plant" / kind).mkdir(parents=True, exist_ok=True)
     for name, document in documents.items():
@@ -325,6 +377,8 @@ def main():
     apply("device-type", live.types | past.types)
     apply("asset", live.assets)
     counters = import_counters()
+    change_meters()
+    check_bills()
     history_end = now_ms() // 1000 * 1000 - 600_000
     history_start = history_end - 1_200_000
     for meter in past.meters:
@@ -346,6 +400,7 @@ def main():
     for meter in live.meters + past.meters:
         until(meter.check_formulas)
     until(check_consumption, counters)
+    until(check_bills)
     judged = until(past.check, history_start - 60_000, history_end + 60_000, False)
     assert set(judged.heard) == {0, 1, 2, 3}, judged
     judged = until(live.check, start, end, True)
@@ -356,8 +411,8 @@ def main():
     for name in ("past", "past-a"):
         drover("assets", "delete", name)
     until(check_gone)
-    print("done", flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    until(check_bills) if HUB["again"] else main()
+    print("done", flush=True)

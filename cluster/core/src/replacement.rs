@@ -2,7 +2,7 @@
 //!
 //! Two tags link the devices. A link counts for consumption only if both agree, because a scope can write the tags of its own devices.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::broker::USER_TAG;
 use crate::definitions::Kind;
@@ -115,28 +115,63 @@ impl Replacement {
         }
     }
 
-    /// Rewrites the id after `deviceId =`, `!=`, `IN` and `NIN`. Elsewhere the same text may be a type or a prefix.
     fn in_condition(&self, text: &str) -> String {
-        let (mut written, mut rest, mut is_id) = (String::new(), text, false);
-        let mut is_in_list = false;
-        while !rest.is_empty() {
-            let token;
-            (token, rest) = rest.split_at(token_length(rest));
-            let is_text = token.starts_with(['\'', '"']);
-            if is_id && is_text && unquoted(token) == self.old.as_str() {
-                written.extend(["'", self.new.as_str().replace('\'', "''").as_str(), "'"]);
-            } else {
-                written.push_str(token);
-            }
-            match token.trim().to_ascii_lowercase().as_str() {
-                "deviceid" | "$connectiondeviceid" => (is_id, is_in_list) = (true, false),
-                "[" => is_in_list = true,
-                "" | "=" | "==" | "!=" | "<>" | "in" | "nin" => {}
-                other => is_id &= is_in_list && (is_text || other == ","),
-            }
-        }
-        written
+        with_ids(text, |id| (id == self.old.as_str()).then(|| vec![&self.new]))
     }
+}
+
+/// The ids that a replacement would rewrite in a condition.
+pub fn named_ids(condition: &str) -> BTreeSet<DeviceId> {
+    let mut all = BTreeSet::new();
+    with_ids(condition, |id| {
+        all.extend(id.parse::<DeviceId>().ok());
+        None
+    });
+    all
+}
+
+/// A condition in which each of these ids also stands for its former ones.
+pub fn widened(condition: &str, formers: &BTreeMap<DeviceId, Vec<DeviceId>>) -> String {
+    with_ids(condition, |id| {
+        formers.get_key_value(id).map(|(id, all)| all.iter().chain([id]).collect())
+    })
+}
+
+/// Rewrites the ids after `deviceId =`, `!=`, `IN` and `NIN`. Elsewhere the same text may be a type or a prefix.
+fn with_ids<'a>(text: &str, mut instead: impl FnMut(&str) -> Option<Vec<&'a DeviceId>>) -> String {
+    let (mut written, mut rest, mut is_id) = (String::new(), text, false);
+    // Where the comparison of the id begins in `written`.
+    let (mut is_in_list, mut comparison) = (false, 0);
+    while !rest.is_empty() {
+        let token;
+        (token, rest) = rest.split_at(token_length(rest));
+        let is_text = token.starts_with(['\'', '"']);
+        if let Some(ids) = (is_id && is_text).then(|| instead(&unquoted(token))).flatten() {
+            let quoted: Vec<_> =
+                ids.iter().map(|id| format!("'{}'", id.as_str().replace('\'', "''"))).collect();
+            if is_in_list || ids.len() == 1 {
+                written.push_str(&quoted.join(", "));
+            } else {
+                let is_negated = written.split_off(comparison).contains(['!', '<']);
+                written.extend([
+                    if is_negated { " NIN [" } else { " IN [" },
+                    quoted.join(", ").as_str(),
+                    "]",
+                ]);
+            }
+        } else {
+            written.push_str(token);
+        }
+        match token.trim().to_ascii_lowercase().as_str() {
+            "deviceid" | "$connectiondeviceid" => {
+                (is_id, is_in_list, comparison) = (true, false, written.len())
+            }
+            "[" => is_in_list = true,
+            "" | "=" | "==" | "!=" | "<>" | "in" | "nin" => {}
+            other => is_id &= is_in_list && (is_text || other == ","),
+        }
+    }
+    written
 }
 
 /// The length of the quoted text, the name, the comparison or the single character at the start.
@@ -198,6 +233,20 @@ mod tests {
         }
         let written = replacement("o'a", "o'b").in_condition(r#"deviceId IN ["o'a", 'o\'a']"#);
         assert_eq!(written, "deviceId IN ['o''b', 'o''b']");
+    }
+
+    #[test]
+    fn an_id_in_a_condition_also_stands_for_its_former_ones() {
+        let Replacement { old, new } = replacement("a", "b");
+        let formers = BTreeMap::from([(new.clone(), vec![old])]);
+        for (text, expected) in [
+            ("deviceId='b' OR tags.x = 'b'", "deviceId IN ['a', 'b'] OR tags.x = 'b'"),
+            ("NOT (deviceId <> 'b')", "NOT (deviceId NIN ['a', 'b'])"),
+            ("deviceId NIN ['b', 'c']", "deviceId NIN ['a', 'b', 'c']"),
+        ] {
+            assert!(named_ids(text).contains(&new));
+            assert_eq!(widened(text, &formers), expected);
+        }
     }
 
     #[test]

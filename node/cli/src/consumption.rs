@@ -18,13 +18,16 @@ pub(super) struct Arguments {
     pub(super) connection: HubArguments,
     /// The reading that counts up, such as energy.
     name: String,
-    /// Only the devices that match, such as "tags.site = 'north'". Without it, all devices.
+    /// Only the devices that matched at the time, such as "tags.site = 'north'". Without it, all devices.
     #[arg(long, value_name = "CONDITION")]
     devices: Option<String>,
+    /// Only the devices in and below this asset.
+    #[arg(long, value_name = "NAME")]
+    asset: Option<String>,
     /// The length of a bar: hour, day or month.
     #[arg(long, value_name = "UNIT", default_value = "day")]
     per: String,
-    /// One sum for each value of a tag, such as tags.site, or for each deviceId.
+    /// One sum for each value of a tag, such as tags.site, for each deviceId, or for each asset.
     #[arg(long, value_name = "PATH")]
     by: Option<String>,
     /// The time zone of the bars, such as Europe/Berlin [default: that of the hub].
@@ -51,6 +54,7 @@ pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(
         per: arguments.per,
         zone: arguments.zone.unwrap_or_default(),
         by: arguments.by.unwrap_or_default(),
+        asset: arguments.asset.unwrap_or_default(),
     };
     let found = client.call(request).await?;
     let local = TimeZone::get(&found.zone).unwrap_or(TimeZone::UTC);

@@ -197,7 +197,7 @@ pub(super) fn listed_name(field: &'static str, name: &str) -> Result<String, Sta
 }
 
 /// At most `limit` devices that match, each with its row of these columns, and whether more match.
-pub(super) async fn find(
+async fn find(
     cluster: &Cluster,
     columns: &str,
     condition: &str,

@@ -238,13 +238,21 @@ impl Plan {
     ) -> Result<(), Problem> {
         let Replacement { old, new } = &self.ids;
         let [tags, desired] = [self.tags, self.desired].map(|it| (!it.is_empty()).then_some(it));
+        let handover = Box::pin(cluster.handover(&self.ids)).await?;
+        let mut patches = tags.iter().map(|it| (new, it.clone())).collect::<Vec<_>>();
         if tags.is_some() || desired.is_some() {
             let if_match = Condition::Match(self.new.twin.etag);
             cluster.ask(new, UpdateTwin { if_match, ..UpdateTwin::merge(tags, desired) }).await?;
         }
         if self.tags_old {
             let tags = Object::from([(REPLACED_BY.to_owned(), Value::Text(new.to_string()))]);
-            cluster.ask(old, UpdateTwin::merge(Some(tags), None)).await?;
+            cluster.ask(old, UpdateTwin::merge(Some(tags.clone()), None)).await?;
+            patches.push((old, tags));
+        }
+        // Otherwise the copied tags would be first values, and cover the whole past of a device that was in use.
+        for (id, patch) in patches {
+            let Some(since) = handover else { break };
+            Box::pin(cluster.unscoped().backdate_tags(id, patch, since)).await?;
         }
         for (it, document) in self.definitions {
             let put = writer.put(caller, it.kind, &it.name, Condition::Match(it.etag), document);

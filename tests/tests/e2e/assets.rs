@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result};
+use drover_chaos::http::metric;
 use drover_tests::clients::broker::{self, Client};
 use drover_tests::clients::{Device, HOST};
 use drover_tests::nodes::{Nodes, program};
@@ -11,6 +12,8 @@ use drover_tests::{needs, until};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
+use crate::archive::SEALED_SOON;
+use crate::restored::{restored, resume};
 use crate::rules::run;
 
 /// The index of the node that computes assets.
@@ -20,15 +23,12 @@ async fn meta_leader(nodes: &Nodes) -> Result<usize> {
     Ok(usize::try_from(leader.context("the meta group has a leader")?)? - 1)
 }
 
-// Azure's SDK brings Paho.
-#[needs("python:azure-iot-device", "python:pandas", "python:psycopg")]
-#[tokio::test]
-async fn computed_values_equal_those_of_pandas_when_a_leader_is_killed() -> Result<()> {
-    let mut nodes = Nodes::start(3).await?;
-    let first = meta_leader(&nodes).await?;
-    let (node, key) = ((first + 1) % 3, nodes.admin_key()?);
+/// Starts the comparison at a node. `again`: it only compares the bills of an earlier run.
+fn comparison(nodes: &Nodes, node: usize, again: bool) -> Result<Running> {
+    let key = nodes.admin_key()?;
     let (user, password) = key.trim().split_once(' ').context("a policy and its key")?;
     let hub = json!({
+        "again": again,
         "drover": program()?,
         "options": nodes.cli_arguments(node)?,
         "mqtt": nodes.mqtt(node).port(),
@@ -43,12 +43,40 @@ async fn computed_values_equal_those_of_pandas_when_a_leader_is_killed() -> Resu
             "sslrootcert": nodes.ca(),
         },
     });
-    let mut script = Running::start(programs::python("assets.py").arg(hub.to_string()))?;
+    Running::start(programs::python("assets.py").arg(hub.to_string()))
+}
+
+// Azure's SDK brings Paho.
+#[needs("python:azure-iot-device", "python:pandas", "python:psycopg")]
+#[tokio::test]
+async fn computed_values_equal_those_of_pandas_when_a_leader_is_killed() -> Result<()> {
+    let mut nodes = Nodes::start(3).await?;
+    let first = meta_leader(&nodes).await?;
+    let node = (first + 1) % 3;
+    let mut script = comparison(&nodes, node, false)?;
     script.says("kill").await?;
     // The script needs its own node, even if that has become the leader.
     let leader = meta_leader(&nodes).await.ok().filter(|leader| *leader != node);
     nodes.kill(leader.unwrap_or(first))?;
     script.says("done").await?;
+
+    let backup = nodes.folder().join("backup");
+    nodes.drover(node, &["cluster", "backup", "create", &backup.to_string_lossy()]).await?;
+    let mut copy = restored(&nodes).await?;
+    resume(&copy, 0).await?;
+    copy.stop(0)?;
+    for (key, value) in SEALED_SOON {
+        copy.set(0, key, value);
+    }
+    copy.restart(0)?;
+    copy.until_ready().await;
+    let count = copy.drover(0, &["sql", "SELECT count(*) FROM messages", "--csv"]).await?;
+    let count: f64 = count.lines().last().context("a row")?.parse()?;
+    let sealed = async || {
+        metric(&copy.get(0, "/metrics").await.ok()?, "drover_storage_sealed_messages_total")
+    };
+    until("the messages are in segments", sealed, |sealed| *sealed >= Some(count)).await;
+    comparison(&copy, 0, true)?.says("done").await?;
     Ok(())
 }
 

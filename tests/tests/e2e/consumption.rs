@@ -44,6 +44,7 @@ async fn grpc_the_command_line_and_sql_agree_and_days_add_up_to_the_month() -> R
         per: per.to_owned(),
         zone: zone.to_owned(),
         by: by.to_owned(),
+        asset: String::new(),
     };
     let days = request("day", "Europe/Berlin", "tags.site");
     let sites = client.summarize_consumption(days).await?.into_inner().groups;

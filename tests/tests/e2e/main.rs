@@ -71,6 +71,7 @@ mod join;
 mod json_calls;
 mod json_clients;
 mod manifests;
+mod meters;
 mod methods;
 mod metrics;
 mod modbus;

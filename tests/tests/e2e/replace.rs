@@ -157,17 +157,19 @@ async fn a_hall_keeps_the_consumption_of_its_former_meters() -> Result<()> {
     run(&nodes, 0, r#"twins patch other --tags {"replacedBy":"m3"}"#).await?;
 
     let period = "--per day --since 2d";
-    for (devices, kwh) in
-        [("deviceId='m3'", "1740"), ("tags.hall=3", "1740"), ("deviceId!='m3'", "50")]
-    {
+    for (devices, kwh) in [
+        ("deviceId='m3'", "1740"),
+        ("tags.hall=3", "1740"),
+        ("deviceId!='m3'", "50"),
+        ("deviceId='m1'", "1000"),
+    ] {
         let bars = run(&nodes, 0, &format!("consumption kwh --devices {devices} {period}")).await?;
         let sum: f64 = bars.iter().filter_map(|bar| bar["increase"].as_f64()).sum();
         assert_eq!(sum.to_string(), kwh, "{devices}");
     }
-    let sql = "SELECT m.member, sum(c.increase) \
-        FROM consumption('kwh', 'day', 'UTC', now() - interval '2 days', now()) c \
-        JOIN asset_members m ON m.member = c.device GROUP BY 1";
-    assert_eq!(nodes.drover(0, &["sql", sql, "--csv"]).await?.lines().last(), Some("m3,1740"));
+    let sql = "SELECT sum(increase) \
+        FROM consumption('kwh', 'day', 'UTC', now() - interval '2 days', now()) WHERE assets ? 'hall'";
+    assert_eq!(nodes.drover(0, &["sql", sql, "--csv"]).await?.lines().last(), Some("1740"));
     let members = ["sql", "SELECT member FROM asset_members", "--csv"];
     assert_eq!(nodes.drover(0, &members).await?.lines().collect::<Vec<_>>(), ["member", "m3"]);
     Ok(())

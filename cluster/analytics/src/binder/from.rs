@@ -393,6 +393,7 @@ impl Binder<'_> {
                 per: per.clone(),
                 zone: zone.clone(),
                 times: Some(engine::Range { start: ms(since), end: ms(until) }),
+                ..ConsumptionRead::default()
             },
             _ if self.has_values => return Err(wrong()),
             // The statement is only described.

@@ -1,4 +1,6 @@
 //! The function `consumption` in `FROM`: a row for each device and bar. The node computes them as it does for gRPC.
+//!
+//! If a statement reads `tags` or `assets`, a bar in which that column has changed has a row for each value.
 
 use std::sync::Arc;
 
@@ -13,10 +15,12 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use drover_core::ids::LogTime;
-use drover_proto::engine::{ConsumptionPage, ConsumptionRead, ConsumptionRow, FleetRead};
+use drover_proto::engine::{
+    ConsumptionContext, ConsumptionPage, ConsumptionRead, ConsumptionRow, FleetRead,
+};
 use futures::stream;
 
-use super::batch::{Batch, integer, schema};
+use super::batch::{Batch, integer, jsonb, schema};
 use super::bounds::{Bounds, pushdown};
 use super::fleet::Fleet;
 use super::throttle::{CpuQuota, Throttle};
@@ -27,15 +31,17 @@ use crate::values::{Datum, Type};
 
 pub(crate) const NAME: &str = "consumption";
 
-type Column = (&'static str, Type, fn(&ConsumptionRow) -> Datum);
+type Column = (&'static str, Type, fn(&ConsumptionRow, &ConsumptionContext) -> Datum);
 
-const COLUMNS: [Column; 6] = [
-    ("time", Type::Timestamptz, |it| LogTime::new(it.start).into()),
-    ("until", Type::Timestamptz, |it| LogTime::new(it.end).into()),
-    ("device", Type::Text, |it| it.device.as_str().into()),
-    ("increase", Type::Float8, |it| it.increase.into()),
-    ("resets", Type::Int8, |it| integer(it.resets.into())),
-    ("incomplete", Type::Bool, |it| it.is_incomplete.into()),
+const COLUMNS: [Column; 8] = [
+    ("time", Type::Timestamptz, |it, _| LogTime::new(it.start).into()),
+    ("until", Type::Timestamptz, |it, _| LogTime::new(it.end).into()),
+    ("device", Type::Text, |it, _| it.device.as_str().into()),
+    ("increase", Type::Float8, |it, _| it.increase.into()),
+    ("resets", Type::Int8, |it, _| integer(it.resets.into())),
+    ("incomplete", Type::Bool, |it, _| it.is_incomplete.into()),
+    ("tags", Type::Jsonb, |_, then| jsonb(&then.tags)),
+    ("assets", Type::Jsonb, |_, then| jsonb(&then.assets)),
 ];
 
 /// The rows of one call. It shares the connection and the quota of the session's tables.
@@ -89,6 +95,8 @@ impl TableProvider for Bars {
         for shard in self.store.shards.shards() {
             let mut part = self.clone();
             (part.columns, part.schema) = (columns.clone(), SchemaRef::clone(&schema));
+            [part.read.with_tags, part.read.with_assets] =
+                ["tags", "assets"].map(|name| columns.iter().any(|column| column.0 == name));
             part.read.devices =
                 Some(FleetRead { shard: shard.number(), query: query.clone(), after: None });
             parts.push(Arc::new(part));
@@ -101,14 +109,15 @@ impl Bars {
     /// The next rows, and whether more may follow.
     async fn page(&mut self, throttle: &mut Option<Throttle>) -> Result<(RecordBatch, bool)> {
         let answer = self.store.node.read_consumption(self.read.clone()).await;
-        let ConsumptionPage { rows, next, appended } = answer.map_err(Error::from)?.into_inner();
+        let ConsumptionPage { rows, next, appended, contexts } =
+            answer.map_err(Error::from)?.into_inner();
         let has_more = next.is_some();
         self.read.devices.get_or_insert_default().after = next;
         throttle.get_or_insert_with(|| self.quota.throttle(appended)).pause(|| appended).await;
         let types: Vec<_> = (0_usize..).zip(self.columns.iter().map(|(_, of, _)| *of)).collect();
         let mut batch = Batch::new(SchemaRef::clone(&self.schema), &types);
         for row in &rows {
-            batch.push(|place| self.columns[place].2(row));
+            batch.push(|place| self.columns[place].2(row, &contexts[row.context as usize]));
         }
         Ok((batch.take()?, has_more))
     }

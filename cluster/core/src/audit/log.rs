@@ -227,7 +227,8 @@ pub fn surplus(mut stored: Vec<(VersionKey, usize)>) -> Vec<VersionKey> {
     let is_surplus = |(key, bytes): &(VersionKey, usize)| {
         let count = counts.entry((key.kind, key.name.clone())).or_default();
         *count += 1;
-        if *count > VERSIONS_MAX {
+        // The consumption of the past needs all former members of an asset.
+        if *count > VERSIONS_MAX && key.kind != Kind::Asset {
             return true;
         }
         let size = sizes.entry(key.kind).or_default();

@@ -78,7 +78,7 @@ pub struct Bar {
 }
 
 impl Bar {
-    /// The bar of two meters, one of which has replaced the other. Only a meter with readings in it can make it incomplete.
+    /// The sum of two parts of a bar. Only a part with readings in it can make it incomplete.
     pub fn joined(self, other: Self) -> Self {
         match (self.increase, other.increase) {
             (Some(own), Some(added)) => Self {

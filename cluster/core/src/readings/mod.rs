@@ -13,6 +13,7 @@ pub mod import;
 pub mod last_values;
 pub mod layout;
 pub mod lenient;
+pub mod meter;
 pub mod omissions;
 pub mod position;
 pub mod ranges;

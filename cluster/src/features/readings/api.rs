@@ -78,23 +78,19 @@ impl Cluster {
     ) -> Result<(Vec<Reading>, Option<ReadingPosition>), Error> {
         check_name(name)?;
         let limit = check_limit(limit)?;
-        let (name, grid) = (name.to_owned(), None);
         let (start, after) = after.filter(|(time, _)| *time >= times.start).unzip();
         let start = start.unwrap_or(times.start);
-        let (times, progress) = (start..times.end, None);
-        let mut read = ReadSeries {
-            device: device.clone(),
-            name,
-            times,
-            after,
-            limit,
-            grid,
-            progress,
-            start: HistoryCutoff::default(),
-            with_omissions: None,
-        };
+        let times = start..times.end;
+        self.page_of_readings(ReadSeries { times, after, limit, ..ReadSeries::of(device, name) })
+            .await
+    }
+
+    pub(super) async fn page_of_readings(
+        &self,
+        mut read: ReadSeries,
+    ) -> Result<(Vec<Reading>, Option<ReadingPosition>), Error> {
         loop {
-            let page = self.read(self.shard_of(device)?, read.clone()).await?;
+            let page = self.read(self.shard_of(&read.device)?, read.clone()).await?;
             let next = page.next.map(|next| (page.next_time.unwrap_or(read.times.start), next));
             let Some((time, offset)) = next.filter(|_| self.scope().is_some()) else {
                 return Ok((page.readings, next));
@@ -195,22 +191,21 @@ impl Cluster {
         name: &str,
         times: Range<LogTime>,
         grid: Grid,
-        mut omitted: Option<&mut Omissions>,
+        omitted: Option<&mut Omissions>,
     ) -> Result<(Buckets, Option<LogTime>), Error> {
         check_name(name)?;
+        self.fill(ReadSeries { times, grid: Some(grid), ..ReadSeries::of(device, name) }, omitted)
+            .await
+    }
+
+    pub(super) async fn fill(
+        &self,
+        mut read: ReadSeries,
+        mut omitted: Option<&mut Omissions>,
+    ) -> Result<(Buckets, Option<LogTime>), Error> {
         let (mut buckets, mut kept_from) = (Buckets::default(), None);
-        let (name, shard) = (name.to_owned(), self.shard_of(device)?);
-        let mut read = ReadSeries {
-            device: device.clone(),
-            name,
-            times,
-            after: None,
-            limit: 0,
-            grid: Some(grid),
-            progress: None,
-            start: HistoryCutoff::default(),
-            with_omissions: omitted.is_some().then_some(true),
-        };
+        let shard = self.shard_of(&read.device)?;
+        read.with_omissions = omitted.is_some().then_some(true);
         loop {
             let page = self.read(shard, read.clone()).await?;
             if let Some(omitted) = &mut omitted {

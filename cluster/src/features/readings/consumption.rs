@@ -3,13 +3,15 @@
 //! It reads the rollups of whole days first. Only where the edge of a bar or a fall is in one does it read hours, then
 //! quarters of an hour, then single readings. The arithmetic is the core's.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-use drover_core::definitions::{DeviceType, ReadingType};
+use drover_core::definitions::{DeviceType, Kind, ReadingType};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::readings::consumption::{
     Bar, CONTEXT_MS, Counter, Stretch, bars, inspections, refined,
 };
+use drover_core::readings::meter::Meter;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{Reading, number, written};
 use jiff::Timestamp;
@@ -17,6 +19,7 @@ use jiff::tz::TimeZone;
 
 use crate::error::Error;
 use crate::features::readings::api::{check_name, grid_of};
+use crate::features::readings::reads::ReadSeries;
 use crate::hub::cluster::Cluster;
 use crate::wire::zones;
 
@@ -25,7 +28,7 @@ const QUARTER_MS: u64 = HOUR_MS / 4;
 const BARS_MAX: usize = 1_000;
 /// A little over five years.
 const DAYS_MAX: u64 = 1_900;
-/// Fewer than [`Cluster::buckets`] allows.
+/// Limits the answer to one read.
 const BUCKETS_AT_ONCE: u64 = 9_600;
 /// Periods of one device whose single readings are read, and the pages for each. Further ones stay estimates.
 pub(super) const INSPECTED_MAX: usize = 64;
@@ -111,6 +114,10 @@ impl Calendar {
         &self.edges
     }
 
+    pub fn times(&self) -> Range<LogTime> {
+        self.edges[0]..self.edges[self.edges.len() - 1]
+    }
+
     /// How soon a reading must follow an edge for the bars beside it to be complete.
     fn slack_ms(&self) -> u64 {
         match self.per {
@@ -121,29 +128,28 @@ impl Calendar {
 }
 
 impl Cluster {
-    /// The increase of a device's counter in each bar of a calendar, with that of the devices that it has replaced.
-    /// A replaced device has no bars, so that it counts once.
-    pub async fn consumption(
+    /// The increase of a meter's counter in each bar of a calendar, for each of its [groups](Meter::groups).
+    pub async fn consumption<G: Ord + Clone>(
         &self,
-        device: &DeviceId,
+        meter: &Meter,
         name: &str,
         calendar: &Calendar,
-    ) -> Result<Vec<Bar>, Error> {
-        let Some(formers) = Box::pin(self.predecessors(device)).await? else {
-            return Ok(Vec::new());
-        };
-        let (edges, slack_ms) = (calendar.edges(), Some(calendar.slack_ms()));
-        let mut sums = self.bars(device, name, edges, slack_ms).await?;
-        for former in &formers {
-            let added = self.bars(former, name, edges, slack_ms).await?;
-            for (sum, bar) in sums.iter_mut().zip(added) {
-                *sum = sum.joined(bar);
-            }
-        }
-        Ok(sums)
+        groups: &[(Range<LogTime>, G)],
+    ) -> Result<BTreeMap<G, Vec<Option<Bar>>>, Error> {
+        let listed = written(&check_name(name)?.segments);
+        let kind = self.applied()?.get(Kind::DeviceType, &meter.kind);
+        let counter = kind.and_then(|it| Some(it.device_type()?.readings.get(&listed)?.counter()));
+        let (generation, start) = (Some(meter.generation), meter.start);
+        let series = ReadSeries { generation, start, ..ReadSeries::of(&meter.device, name) };
+        let parts = meter.parts(groups, calendar.edges());
+        let edges: Vec<_> = parts.iter().map(|it| it.start).chain([calendar.times().end]).collect();
+        // The meter has only the times that the scope may see. The device may be outside of it by now.
+        let (unscoped, slack_ms) = (self.unscoped(), Some(calendar.slack_ms()));
+        let bars = unscoped.bars(&series, counter.unwrap_or_default(), &edges, slack_ms).await?;
+        Ok(meter.sums(groups, calendar.edges(), &parts.into_iter().zip(bars).collect::<Vec<_>>()))
     }
 
-    /// The same for one bar with any edges, as beside a chart. It is incomplete only if its readings are in doubt.
+    /// The increase of a device's counter in one bar with any edges, as beside a chart. It is incomplete only if its readings are in doubt.
     pub async fn increase(
         &self,
         device: &DeviceId,
@@ -154,31 +160,35 @@ impl Cluster {
         if times.is_empty() {
             return Ok(Bar::default());
         }
-        let bar = self.bars(device, name, &edges, None).await?.pop().unwrap_or_default();
-        Ok(Bar { is_incomplete: bar.is_incomplete || edges[0] > times.start, ..bar })
-    }
-
-    async fn bars(
-        &self,
-        device: &DeviceId,
-        name: &str,
-        edges: &[LogTime],
-        slack_ms: Option<u64>,
-    ) -> Result<Vec<Bar>, Error> {
-        let (start, end) = (edges[0], edges[edges.len() - 1]);
         let listed = written(&check_name(name)?.segments);
         let declared = |kind: &DeviceType| kind.readings.get(&listed).map(ReadingType::counter);
         let is_special = |kind: &DeviceType| declared(kind).is_some_and(|it| it != Counter::Rising);
         let kind = self.type_if(device, is_special).await?;
         let counter = kind.and_then(|it| declared(it.device_type()?)).unwrap_or_default();
-        let mut all = self.days_around(device, name, start..end).await?;
+        let bar = self
+            .bars(&ReadSeries::of(device, name), counter, &edges, None)
+            .await?
+            .pop()
+            .unwrap_or_default();
+        Ok(Bar { is_incomplete: bar.is_incomplete || edges[0] > times.start, ..bar })
+    }
+
+    async fn bars(
+        &self,
+        series: &ReadSeries,
+        counter: Counter,
+        edges: &[LogTime],
+        slack_ms: Option<u64>,
+    ) -> Result<Vec<Bar>, Error> {
+        let (start, end) = (edges[0], edges[edges.len() - 1]);
+        let mut all = self.days_around(series, start..end).await?;
         for every_ms in [HOUR_MS, QUARTER_MS] {
             let is_wanted = |it: &Stretch| {
                 it.is_split(edges) || every_ms == HOUR_MS && counter.needs_readings(it)
             };
             let (wanted, mut fine) = (periods(&all, is_wanted, every_ms), Vec::new());
             for times in wanted {
-                fine.extend(self.stretches(device, name, times, every_ms).await?);
+                fine.extend(self.stretches(series, times, every_ms).await?);
             }
             all = refined(&all, &fine);
         }
@@ -192,7 +202,7 @@ impl Cluster {
             .filter(|it| counter.needs_readings(it) || it.is_split(edges));
         let periods = inspections(wanted);
         for times in periods.into_iter().take(INSPECTED_MAX) {
-            let found = self.singles(device, name, times).await?;
+            let found = self.singles_of(series, times).await?;
             let single = |it: &Reading| Some(Stretch::single(it.at, number(&it.value)?));
             all = refined(&all, &found.iter().filter_map(single).collect::<Vec<_>>());
         }
@@ -202,25 +212,24 @@ impl Cluster {
     /// The days of a period, and enough days around it to judge its first and last steps as a longer period would.
     async fn days_around(
         &self,
-        device: &DeviceId,
-        name: &str,
+        series: &ReadSeries,
         times: Range<LogTime>,
     ) -> Result<Vec<Stretch>, Error> {
         let days =
             covering(times.start.minus_ms(CONTEXT_MS), times.end.plus_ms(CONTEXT_MS), DAY_MS);
-        let mut all = self.stretches(device, name, days.clone(), DAY_MS).await?;
+        let mut all = self.stretches(series, days.clone(), DAY_MS).await?;
         if all.is_empty() {
             return Ok(all);
         }
         // The last step can end long after the last bar, and the reading after it can prove it false.
         if days.end <= self.now() && all.iter().filter(|it| it.last_at >= times.end).count() < 2 {
             let later = days.end..days.end.plus_ms(DAYS_MAX * DAY_MS);
-            all.extend(self.stretches(device, name, later, DAY_MS).await?.into_iter().take(2));
+            all.extend(self.stretches(series, later, DAY_MS).await?.into_iter().take(2));
         }
         // A meter can send false zeros after a long silence.
         if days.start.get() > 0 && all.iter().all(|it| it.first_at >= times.start || it.is_zero()) {
             let earlier = days.start.minus_ms(DAYS_MAX * DAY_MS)..days.start;
-            let earlier = self.stretches(device, name, earlier, DAY_MS).await?;
+            let earlier = self.stretches(series, earlier, DAY_MS).await?;
             let needed = earlier.iter().rposition(|it| !it.is_zero()).unwrap_or(0);
             all = [&earlier[needed..], &all[..]].concat();
         }
@@ -229,13 +238,13 @@ impl Cluster {
 
     async fn stretches(
         &self,
-        device: &DeviceId,
-        name: &str,
+        series: &ReadSeries,
         times: Range<LogTime>,
         every_ms: u64,
     ) -> Result<Vec<Stretch>, Error> {
-        let summary = self.buckets(device, name, times, grid_of(every_ms)).await?;
-        Ok(summary.buckets.iter().filter_map(Stretch::of).collect())
+        let read = ReadSeries { times, grid: Some(grid_of(every_ms)), ..series.clone() };
+        let (buckets, _) = self.fill(read, None).await?;
+        Ok(buckets.into_vec().iter().filter_map(Stretch::of).collect())
     }
 
     /// The first 8,000 readings of a period, or fewer.
@@ -245,14 +254,21 @@ impl Cluster {
         name: &str,
         times: Range<LogTime>,
     ) -> Result<Vec<Reading>, Error> {
-        let (mut singles, mut after) = (Vec::new(), None);
+        self.singles_of(&ReadSeries::of(device, name), times).await
+    }
+
+    async fn singles_of(
+        &self,
+        series: &ReadSeries,
+        times: Range<LogTime>,
+    ) -> Result<Vec<Reading>, Error> {
+        let (mut singles, mut read) =
+            (Vec::new(), ReadSeries { times, limit: 1_000, ..series.clone() });
         for _ in 0..PAGES_MAX {
-            let (page, next) = self.readings(device, name, times.clone(), after, 1_000).await?;
+            let (page, next) = self.page_of_readings(read.clone()).await?;
             singles.extend(page);
-            after = next;
-            if after.is_none() {
-                break;
-            }
+            let Some((time, offset)) = next else { break };
+            (read.times.start, read.after) = (time, Some(offset));
         }
         Ok(singles)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_core::definitions::Scope;
 use drover_core::encoding::Input;
 use drover_core::history_cutoff::HistoryCutoff;
-use drover_core::ids::{DeviceId, LogTime, Offset};
+use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset};
 use drover_core::message::{Source, StoredMessage};
 use drover_core::operations::ImportVersion;
 use drover_core::query::budget::OverBudget;
@@ -77,6 +77,27 @@ pub(crate) struct ReadSeries {
     /// Set to ask for the omissions of the buckets, which costs another read of the rollups.
     #[n(8)]
     pub(crate) with_omissions: Option<bool>,
+    /// One of the devices that have had the id. `None`: the present one.
+    #[n(9)]
+    pub(crate) generation: Option<GenerationId>,
+}
+
+impl ReadSeries {
+    /// It still needs its times, and a limit or a grid.
+    pub(crate) fn of(device: &DeviceId, name: &str) -> Self {
+        Self {
+            device: device.clone(),
+            name: name.to_owned(),
+            times: LogTime::default()..LogTime::default(),
+            after: None,
+            limit: 0,
+            grid: None,
+            progress: None,
+            start: HistoryCutoff::default(),
+            with_omissions: None,
+            generation: None,
+        }
+    }
 }
 
 impl Read for ReadSeries {
@@ -86,8 +107,8 @@ impl Read for ReadSeries {
     fn run(&self, view: &ShardView<'_>) -> Result<ReadingsPage, ReadError> {
         let Self { ref device, ref name, ref times, after, limit, grid, progress, .. } = *self;
         let path = &Path::parse(name).map_err(|wrong| ReadError::invalid("name", wrong))?.segments;
-        let subject =
-            Subject::new(view.store, view.shard, device)?.since(self.start).corrected()?;
+        let subject = Subject::new(view.store, view.shard, device)?.or_former(self.generation);
+        let subject = subject.since(self.start).corrected()?;
         let Some(grid) = grid else {
             return Ok(at_length(|| subject.list(name, path, times, after, limit as usize))?);
         };

@@ -279,6 +279,23 @@ pub(crate) fn versions(
     Ok(found)
 }
 
+/// The next versions of a kind, by name and number.
+pub(crate) fn versions_after(
+    storage: &dyn Storage,
+    shard: ShardId,
+    kind: Kind,
+    name: &str,
+    number: u64,
+) -> Result<Vec<Version>, Error> {
+    let end = keys::with(shard, &[&[3], kind.name().as_bytes(), &[1]]);
+    let range = version_key(shard, kind, name, number.saturating_add(1))..end;
+    let (mut found, _) = scanned::<Version>(storage, range, Order::Ascending, AT_ONCE)?;
+    for version in &mut found {
+        migration::upgrade(kind, &mut version.former.document);
+    }
+    Ok(found)
+}
+
 /// The oldest records of the outbox, and whether more may follow.
 pub(crate) fn outbox(storage: &dyn Storage) -> Result<(Vec<Pending>, bool), Error> {
     let range = outbox_key(Etag::new(0))..outbox_key(Etag::new(u64::MAX));

@@ -77,6 +77,11 @@ impl<'a> Subject<'a> {
         Ok(Self { corrections: corrections::of(self.storage, self.shard, self.device)?, ..self })
     }
 
+    /// Another device with the same id, if a generation is given.
+    pub(crate) fn or_former(self, generation: Option<GenerationId>) -> Self {
+        Self { generation: generation.or(self.generation), ..self }
+    }
+
     /// The same device without the past that it hides from scopes.
     pub(crate) fn since(self, start: HistoryCutoff) -> Self {
         Self { start, ..self }

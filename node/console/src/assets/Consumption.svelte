@@ -1,15 +1,13 @@
 <!-- The consumption of the devices in an asset, stacked by the assets directly below it. Without an asset: by the assets at the top. -->
 <script lang="ts">
   import Bars from '../dashboards/widgets/Consumption.svelte';
-  import type { Asset } from '../gen/drover/admin/v1/assets_pb';
-  import { naming } from '../lib/actions';
   import type { ConsumptionWidget } from '../lib/dashboards';
   import { listed } from '../lib/condition';
   import { loaded } from '../lib/loaded.svelte';
-  import { both, quoted } from '../lib/query';
+  import { quoted } from '../lib/query';
   import { definitions } from '../lib/rules.svelte';
   import Problem from '../parts/Problem.svelte';
-  import { labelOf, listAssets, reach, TYPE, type TypeDocument } from './assets';
+  import { labelOf, listAssets, TYPE, type TypeDocument } from './assets';
 
   let { asset = '' }: { asset?: string } = $props();
   let chosen = $state(''),
@@ -28,34 +26,17 @@
   const names = $derived([...(counters.value?.keys() ?? [])]);
   const reading = $derived(chosen || names[0] || '');
 
-  /** A device counts once. One that several parts have counts for none of them. */
-  function ownersOf(all: Map<string, Asset>): Map<string, string> {
-    const devices = (name: string) =>
-      (all.get(name)?.inputs ?? []).flatMap(({ members }) => members).filter((id) => !all.has(id));
-    const parts = [...all.values()].filter(({ parents }) =>
-      asset ? parents.includes(asset) : !parents.some((parent) => all.has(parent)),
-    );
-    const owners = new Map<string, string>();
-    for (const part of parts)
-      for (const id of new Set([...reach(all, part.name, 'children')].flatMap(devices)))
-        owners.set(id, owners.has(id) ? 'Shared' : labelOf(part));
-    for (const id of devices(asset)) if (!owners.has(id)) owners.set(id, id);
-    return owners;
-  }
-  const owners = loaded(async (signal) => ownersOf((await listAssets(signal, true)).all));
-  const types = $derived(`tags.deviceType IN [${(counters.value?.get(reading) ?? []).map(quoted).join(', ')}]`);
-  const ids = $derived(naming([...(owners.value?.keys() ?? [])]));
-  /** A condition has at most 8,192 characters. Beyond that, the hub reads all meters, and the widget picks from them. */
-  const where = $derived(both(types, ids.length + types.length < 8_000 ? ids : ''));
+  const assets = loaded(async (signal) => (await listAssets(signal)).all);
+  const labels = $derived(new Map([...(assets.value ?? [])].map(([name, it]) => [name, labelOf(it)])));
+  const where = $derived(`tags.deviceType IN [${(counters.value?.get(reading) ?? []).map(quoted).join(', ')}]`);
 </script>
 
 <section aria-label="Consumption">
-  <Problem error={counters.error ?? owners.error} />
+  <Problem error={counters.error ?? assets.error} />
   {#if counters.value && !reading}<p class="dim">
       No device type has a counter. Select Counter in the form of the meters' type.
     </p>
-  {:else if owners.value?.size === 0}<p class="dim">There is no device here yet. Add the meters as an input.</p>
-  {:else if reading && owners.value}
+  {:else if reading}
     <div class="row">
       <label class="field"
         >Counter <select bind:value={() => reading, (name) => (chosen = name)}
@@ -69,9 +50,9 @@
       >
     </div>
     <Bars
-      widget={{ show: 'consumption', reading, per, by: 'deviceId' }}
+      widget={{ show: 'consumption', reading, per, by: 'asset' }}
       {where}
-      owners={owners.value}
+      tree={{ asset, labels }}
       chosen=""
       height={220}
     />

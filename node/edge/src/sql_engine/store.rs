@@ -2,6 +2,7 @@
 //!
 //! The engine of a scoped caller is served with the handle of its scope, and [`scoped`] reads its items.
 
+mod consumption;
 mod scoped;
 
 use std::ops::Range;
@@ -11,25 +12,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_base::config;
 use drover_cluster::features::audit::ReadAudit;
-use drover_cluster::features::readings::consumption::{BarLength, Calendar};
 use drover_cluster::features::readings::summaries::ReadSummary;
 use drover_cluster::hub::erasure::Former;
 use drover_cluster::hub::streams::{HistoryBounds, ReadLimits};
 use drover_cluster::wire::{items, record};
 use drover_cluster::{Cluster, Error};
-use drover_core::change::Refusal;
 use drover_core::definitions::{Definition, Kind, Scope};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardCount, ShardId};
 use drover_core::json::render_object;
 use drover_core::message::{Source, Sources, StoredMessage};
-use drover_core::query::{Found, Path};
-use drover_core::readings::consumption::Bar;
+use drover_core::query::Found;
 use drover_core::readings::number;
 use drover_proto::engine::{
-    self, Activity, ConsumptionPage, ConsumptionRead, ConsumptionRow, DefinitionRow,
-    DefinitionTable, DefinitionsPage, DefinitionsRead, Empty, FleetPage, FleetRead, FleetRow,
-    ItemsRead, Offsets, Page, Period, Projection, SealedPart, Settings, SummaryAnswer, SummaryRead,
-    store_server,
+    self, Activity, ConsumptionPage, ConsumptionRead, DefinitionRow, DefinitionTable,
+    DefinitionsPage, DefinitionsRead, Empty, FleetPage, FleetRead, FleetRow, ItemsRead, Offsets,
+    Page, Period, Projection, SealedPart, Settings, SummaryAnswer, SummaryRead, store_server,
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
@@ -41,7 +38,6 @@ const ITEMS_MAX: u32 = 4_096;
 const HISTORY_ITEMS_MAX: u32 = 1_000;
 const DEVICES_MAX: u32 = 500;
 const TYPES_MAX: u32 = 4;
-const METERS_MAX: u32 = 8;
 const GEOFENCES_MAX: u32 = 8;
 const ASSETS_MAX: u32 = 200;
 const BYTES_MAX: u32 = 512 * 1024;
@@ -215,34 +211,7 @@ impl store_server::Store for Store {
     }
 
     async fn read_consumption(&self, request: Request<ConsumptionRead>) -> Reply<ConsumptionPage> {
-        let ConsumptionRead { devices, name, per, zone, times } = request.into_inner();
-        Path::parse(&name).map_err(|wrong| Status::invalid_argument(format!("name: {wrong}")))?;
-        let times = range(times, LogTime::new);
-        let calendar = BarLength::named(&per).and_then(|per| Calendar::new(per, &zone, &times));
-        let calendar = calendar.map_err(|wrong| Status::invalid_argument(wrong.to_string()))?;
-        let FleetRead { shard, query, after } = devices.unwrap_or_default();
-        let (shard, after) = (self.shard(shard)?, after.as_deref().map(device_id).transpose()?);
-        let page =
-            retrying(|| self.cluster.query_shard(&query, shard, after.clone(), METERS_MAX)).await?;
-        let mut rows = Vec::new();
-        for Found { device, .. } in page.rows {
-            let bars = retrying(|| self.bars(&device, &name, &calendar)).await?;
-            if bars.iter().all(|bar| bar.increase.is_none()) {
-                continue;
-            }
-            for (bar, edges) in bars.iter().zip(calendar.edges().windows(2)) {
-                rows.push(ConsumptionRow {
-                    device: device.as_str().to_owned(),
-                    start: edges[0].get(),
-                    end: edges[1].get(),
-                    increase: bar.increase,
-                    resets: bar.resets,
-                    is_incomplete: bar.is_incomplete,
-                });
-            }
-        }
-        let next = page.next.map(|next| next.as_str().to_owned());
-        Ok(Response::new(ConsumptionPage { rows, next, appended: self.cluster.appended_here() }))
+        Box::pin(self.consumption(request.into_inner())).await.map(Response::new)
     }
 
     async fn read_fleet(&self, request: Request<FleetRead>) -> Reply<FleetPage> {
@@ -263,19 +232,6 @@ impl Store {
     pub(super) fn within(&self, scope: Option<&Scope>) -> Self {
         let (cluster, config) = (self.cluster.within(scope), self.config.clone());
         Self { cluster, config, scans: Arc::default() }
-    }
-
-    /// Empty if the device has left the scope since it was listed.
-    async fn bars(
-        &self,
-        device: &DeviceId,
-        name: &str,
-        calendar: &Calendar,
-    ) -> Result<Vec<Bar>, Error> {
-        match self.cluster.consumption(device, name, calendar).await {
-            Err(Error::Refused(refusal)) if refusal == Refusal::not_found(device) => Ok(Vec::new()),
-            bars => bars,
-        }
     }
 
     fn shards(&self) -> Result<ShardCount, Status> {

@@ -15,8 +15,9 @@
   import { polled } from '../rota.svelte';
   import { sampleOf } from '../sample';
 
-  /** `owners`: for a widget by device, the group that a device counts for. Other devices are left out. */
-  let { widget, where, height, owners }: WidgetProps<ConsumptionWidget> & { owners?: Map<string, string> } = $props();
+  /** `tree`: only the devices below this asset count, and the groups are assets with these labels. */
+  type Props = WidgetProps<ConsumptionWidget> & { tree?: { asset: string; labels: Map<string, string> } };
+  let { widget, where, height, tree }: Props = $props();
   /** The shortest and the longest period for each length of a bar. Between them, the widget follows the range of the page. */
   const PERIODS = { hour: [23 * HOUR, 7 * DAY], day: [6 * DAY, 365 * DAY], month: [335 * DAY, 1_826 * DAY] } as const;
   /** The colours of alarms are not among them. With more groups, the last one stands for the smallest together. */
@@ -28,7 +29,14 @@
     (signal) => {
       const per = widget.per ?? (span <= 3 * DAY ? 'hour' : span <= 92 * DAY ? 'day' : 'month'),
         length = Math.min(Math.max(span, PERIODS[per][0]), PERIODS[per][1]),
-        asked = { devices: where, name: widget.reading, per, by: widget.by, zone: clock.utc ? 'UTC' : clock.zone },
+        asked = {
+          devices: where,
+          name: widget.reading,
+          per,
+          by: widget.by,
+          asset: tree?.asset,
+          zone: clock.utc ? 'UTC' : clock.zone,
+        },
         { at, midnight } = range;
       return async () => {
         const until = at || clock.read(),
@@ -51,30 +59,19 @@
     values.some((value) => value !== undefined) ? sum(values) : undefined;
   const per = $derived(summary.value?.per ?? widget.per);
   const meters = new Devices(
-    () => (widget.by === 'deviceId' && !owners ? (summary.value?.groups.map(({ name }) => name) ?? []) : []),
+    () => (widget.by === 'deviceId' ? (summary.value?.groups.map(({ name }) => name) ?? []) : []),
     () => '',
   );
-  const groups = $derived.by(() => {
-    const merged = new Map<string, { increase?: number; resets: number; incompleteDevices: number }[]>();
-    for (const group of summary.value?.groups ?? []) {
-      if (owners && !owners.has(group.name)) continue;
-      const name = owners?.get(group.name) ?? group.name,
-        others = merged.get(name) ?? [];
-      merged.set(
-        name,
-        group.bars.map((bar, i) => ({
-          increase: known([bar.increase, others[i]?.increase]),
-          resets: sum([bar.resets, others[i]?.resets]),
-          incompleteDevices: sum([bar.incompleteDevices, others[i]?.incompleteDevices]),
-        })),
-      );
-    }
-    return [...merged].map(([name, bars]) => ({
-      name: nameOf(meters.tags(name)) || name || (widget.by ? 'Without the tag' : label),
+  const groups = $derived(
+    (summary.value?.groups ?? []).map(({ name, bars }) => ({
+      name:
+        (tree?.labels.get(name) ?? nameOf(meters.tags(name))) ||
+        name ||
+        (tree ? 'Shared' : widget.by ? 'Without the tag' : label),
       bars,
       total: sum(bars.map(({ increase }) => increase)),
-    }));
-  });
+    })),
+  );
   const layers = $derived.by(() => {
     if (groups.length <= FILLS.length)
       return groups.map(({ name, total }, i) => ({ name, total, of: groups.slice(i, i + 1) }));
@@ -197,8 +194,8 @@
         {#if !summary.value}Adding up…{:else}<None
             >{silent
               ? 'No device has sent this reading in this range.'
-              : owners
-                ? 'No device here has this counter.'
+              : tree
+                ? 'No device here has this counter. Add the meters as an input.'
                 : 'No device matches.'}</None
           >{/if}
       </p>
