@@ -298,26 +298,15 @@ async fn the_contacts_of_the_next_customer_get_no_alarm_of_the_former_one() {
     let next = r#"{"devices":"tags.customer = 2","steps":[{"contacts":["next"]}]}"#;
     put(cluster, Kind::Notification, "next", next).await;
     // The steps of a device's alarms are taken in the order of their names.
-    for (name, limit) in [("zone", 8), ("zone-20", 20), ("zone-40", 40)] {
-        put(cluster, Kind::Rule, name, &format!(r#"{{"when":"t > {limit}"}}"#)).await;
-    }
+    put(cluster, Kind::Rule, "zone", r#"{"when":"t > 8"}"#).await;
     let warm = define(cluster, r#""text":"secret""#, &truck).await;
     send(cluster, &truck, 9).await;
     until("both alarms", async || stored_alarms(cluster, &truck).len() == 2).await;
 
-    // The move gets a later time than the alarms.
-    sleep(Duration::from_millis(5)).await;
     give(cluster, &truck, 2).await;
     let is_called = |rule: &str| {
         stored_alarms(cluster, &truck).get(rule).is_some_and(|it| !it.calls().is_empty())
     };
-    send(cluster, &truck, 21).await;
-    until("the call for the alarm after the move", async || is_called("zone-20")).await;
-    assert!(!is_called(&warm) && !is_called("zone"));
-
-    let backdating = cluster.backdate_tags(&truck, json(r#"{"customer":2}"#), LogTime::new(1));
-    Box::pin(backdating).await.expect("dated back");
-    send(cluster, &truck, 41).await;
     until("the call for the operator's rule", async || is_called("zone")).await;
     assert!(!is_called(&warm));
 }

@@ -69,7 +69,7 @@ impl Subjects {
         Ok(Self(all))
     }
 
-    /// The same with the tags of the time when an alarm was raised. So the contacts of a later customer do not get it.
+    /// The same with the tags of the time when an alarm was raised. An open one also has the present tags, for those who are responsible now.
     fn at_raise(
         leader: &ShardLeader,
         id: &DeviceId,
@@ -83,6 +83,9 @@ impl Subjects {
                 let tags = history.at_raise(&twin.tags, alarm, now);
                 Arc::make_mut(twin).tags = Arc::new(tags);
             }
+        }
+        if alarm.is_open() {
+            subjects.0.splice(..0, Self::of_device(leader, id)?.0);
         }
         Ok(subjects)
     }

@@ -1,5 +1,7 @@
 use super::*;
+use crate::alarm::Severity;
 use crate::definitions::Scope;
+use crate::ids::Etag;
 use crate::testing::object;
 
 fn moment(place: u64) -> Moment {
@@ -99,4 +101,24 @@ fn a_tag_that_changes_often_displaces_no_other_and_an_erasure_keeps_the_start() 
     history.erase();
     assert_eq!(history.at_offset(&present, Offset::new(9))["c"], Value::Null);
     assert_eq!(start("tags.c = 'b'", &(history, present), &[]), 10);
+}
+
+#[test]
+fn an_alarm_has_the_tags_of_its_cause() {
+    let (history, present) = tagged("truck", &["{}", "{c:a}", "{c:b}"]);
+    for (raised, early_cause, now, expected) in [
+        (5, None, 30, "{c:a}"),
+        (15, None, 30, "{c:a}"),
+        (25, None, 30, "{c:b}"),
+        (25, Some(15), 30, "{c:a}"),
+        (15, None, 16, "{c:b}"),
+    ] {
+        let alarm = Alarm::new("warm", Etag::new(1), Severity::High, LogTime::new(raised));
+        let alarm = Alarm { early_cause: early_cause.map(Offset::new), ..alarm };
+        assert_eq!(
+            history.at_raise(&present, &alarm, LogTime::new(now)),
+            object(expected),
+            "{raised}"
+        );
+    }
 }
