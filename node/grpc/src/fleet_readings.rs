@@ -99,7 +99,9 @@ async fn summarize(
         return Err(status::of(Invalid::new("every", problem)));
     }
     let name = listed_name("name", &request.name)?;
-    let (found, truncated) = find(cluster, "deviceId", &request.devices, SUMMARIZED_MAX).await?;
+    let devices =
+        Box::pin(cluster.with_predecessors(&request.devices)).await.map_err(status::of)?;
+    let (found, truncated) = find(cluster, "deviceId", &devices, SUMMARIZED_MAX).await?;
     let (name, times) = (&name, &times);
     let mut summaries = stream::iter(found)
         .map(|(device, _)| async move {

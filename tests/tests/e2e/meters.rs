@@ -128,6 +128,12 @@ async fn a_finished_day_stays_when_meters_are_moved_replaced_and_deleted() -> Re
         }
     }
     assert_eq!(day(&nodes, None, "--devices deviceId='em-77'").await?, "=480");
+    import(&nodes, &[("meter-2", 0, counting(10, 24))]).await?;
+    assert_eq!(
+        day(&nodes, None, "").await?,
+        "=720",
+        "a history that is imported again counts once"
+    );
     Ok(())
 }
 

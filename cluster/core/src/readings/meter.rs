@@ -46,6 +46,9 @@ pub struct Meter {
     /// The times in which it is selected, each with its tags. They ascend.
     #[n(6)]
     periods: Vec<(Range<LogTime>, Object)>,
+    /// The selected devices that have had its id since. Their readings count instead of its own, in case they were imported again.
+    #[n(7)]
+    pub later: Vec<GenerationId>,
 }
 
 /// One of the devices that have had an id.
@@ -100,30 +103,27 @@ impl Life {
 impl Selection<'_> {
     /// The selected ones among the devices of an id. `gateways`: for a child, the devices of its gateway's id. Both lists ascend.
     pub fn meters(&self, lives: &[Life], gateways: &[Life]) -> Result<Vec<Meter>, OverBudget> {
-        let (mut meters, mut former_end) = (Vec::new(), LogTime::default());
-        for life in lives {
+        let mut meters = Vec::<Meter>::new();
+        for (place, life) in lives.iter().enumerate().rev() {
             let is_former_asset = life.history.deleted.as_ref().is_some_and(|it| it.is_asset);
             if life.end() > self.times.start && !is_former_asset {
-                meters.push(self.meter(life, gateways, former_end)?);
+                let mut meter = self.meter(life, gateways)?;
+                meter.since = meter.since.filter(|at| place == 0 || at.get() > 0);
+                meter.later = meters.iter().map(|it| it.generation).collect();
+                meters.extend(Some(meter).filter(|it| !it.periods.is_empty()));
             }
-            former_end = life.end();
         }
-        meters.retain(|it| !it.periods.is_empty());
         Ok(meters)
     }
 
-    fn meter(
-        &self,
-        life: &Life,
-        gateways: &[Life],
-        former_end: LogTime,
-    ) -> Result<Meter, OverBudget> {
+    fn meter(&self, life: &Life, gateways: &[Life]) -> Result<Meter, OverBudget> {
         let (device, mut all) = (&life.history.device, life.periods());
         let tagged = |tag: &str| {
             let last = all.iter().rev().take_while(|it| it.written.contains_key(tag)).last();
             last.map(|it| it.times.start)
         };
-        let since = tagged(REPLACES).map_or(Some(former_end), |at| (at.get() > 0).then_some(at));
+        let since =
+            tagged(REPLACES).map_or(Some(LogTime::default()), |at| (at.get() > 0).then_some(at));
         let until = tagged(REPLACED_BY).unwrap_or(life.end());
         let mut start = HistoryCutoff::default();
         if let Some(scope) = self.scope {
@@ -143,7 +143,16 @@ impl Selection<'_> {
         let named = Some(DeviceType::named_in(&life.twin.tags)).filter(|it| !it.is_empty());
         let kind = named.or_else(|| self.models.type_with_id(life.device.model_id.as_deref()?));
         let (kind, generation) = (kind.unwrap_or_default().to_owned(), life.history.generation);
-        Ok(Meter { device: device.clone(), generation, kind, start, since, until, periods })
+        Ok(Meter {
+            device: device.clone(),
+            generation,
+            kind,
+            start,
+            since,
+            until,
+            periods,
+            later: Vec::new(),
+        })
     }
 }
 
@@ -179,6 +188,19 @@ fn covered(
     let known: BTreeSet<String> = all.iter().flat_map(|it| it.written.keys().cloned()).collect();
     for period in &mut all {
         Arc::make_mut(&mut period.tags).retain(|key, _| known.contains(key));
+    }
+    all
+}
+
+/// The same groups without a period.
+pub fn without<G: Clone>(
+    groups: &[(Range<LogTime>, G)],
+    gap: &Range<LogTime>,
+) -> Vec<(Range<LogTime>, G)> {
+    let mut all = Vec::new();
+    for (it, group) in groups {
+        let rest = [it.start..it.end.min(gap.start), it.start.max(gap.end)..it.end];
+        all.extend(rest.into_iter().filter(|it| !it.is_empty()).map(|it| (it, group.clone())));
     }
     all
 }

@@ -11,7 +11,7 @@ use drover_core::ids::{DeviceId, LogTime};
 use drover_core::readings::consumption::{
     Bar, CONTEXT_MS, Counter, Stretch, bars, inspections, refined,
 };
-use drover_core::readings::meter::Meter;
+use drover_core::readings::meter::{Meter, without};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{Reading, number, written};
 use jiff::Timestamp;
@@ -141,12 +141,22 @@ impl Cluster {
         let counter = kind.and_then(|it| Some(it.device_type()?.readings.get(&listed)?.counter()));
         let (generation, start) = (Some(meter.generation), meter.start);
         let series = ReadSeries { generation, start, ..ReadSeries::of(&meter.device, name) };
-        let parts = meter.parts(groups, calendar.edges());
-        let edges: Vec<_> = parts.iter().map(|it| it.start).chain([calendar.times().end]).collect();
         // The meter has only the times that the scope may see. The device may be outside of it by now.
         let (unscoped, slack_ms) = (self.unscoped(), Some(calendar.slack_ms()));
+        let mut groups = groups.to_vec();
+        for later in &meter.later {
+            let other = ReadSeries { generation: Some(*later), ..series.clone() };
+            let days = unscoped
+                .stretches(&other, covering(LogTime::default(), self.now(), DAY_MS), DAY_MS)
+                .await?;
+            if let Some((first, last)) = days.first().zip(days.last()) {
+                groups = without(&groups, &(first.first_at..last.last_at));
+            }
+        }
+        let parts = meter.parts(&groups, calendar.edges());
+        let edges: Vec<_> = parts.iter().map(|it| it.start).chain([calendar.times().end]).collect();
         let bars = unscoped.bars(&series, counter.unwrap_or_default(), &edges, slack_ms).await?;
-        Ok(meter.sums(groups, calendar.edges(), &parts.into_iter().zip(bars).collect::<Vec<_>>()))
+        Ok(meter.sums(&groups, calendar.edges(), &parts.into_iter().zip(bars).collect::<Vec<_>>()))
     }
 
     /// The increase of a device's counter in one bar with any edges, as beside a chart. It is incomplete only if its readings are in doubt.
