@@ -10,6 +10,7 @@ use drover_core::definitions::{Content, Kind, Scope, Spec};
 use drover_core::ids::{DeviceId, GenerationId, LogTime, ShardId};
 use drover_core::query::{AssetUse, Target};
 use drover_core::readings::meter::{Life, Meter, Selection};
+use drover_core::replacement::REPLACED_BY;
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
@@ -55,15 +56,21 @@ impl Read for ListMeters {
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let MeterQuery { devices, assets, times, limit } = &self.query;
-        let target = Target::parse_with(devices, *assets);
-        let target = target.map_err(|wrong| ReadError::invalid("devices", wrong))?;
+        let parse = |text: &str| {
+            Target::parse_with(text, *assets).map_err(|wrong| ReadError::invalid("devices", wrong))
+        };
+        let target = parse(devices)?;
+        // A replacement has changed these, and before feature level 3 it has left no history.
+        let is_affected = ["status", REPLACED_BY].iter().any(|name| devices.contains(name));
+        let wider = is_affected.then(|| format!("({devices}) OR IS_DEFINED(tags.{REPLACED_BY})"));
+        let today = wider.and_then(|it| parse(&it).ok()).unwrap_or_else(|| target.clone());
         let (query, scope, after) = (target.query(), self.scope.as_ref(), self.after.as_ref());
         let models = view.shared.groups.definitions().models();
         let selection = Selection { query, scope, times, models: &models };
         at_length(|| {
             // The candidates match today, or have had other tags since the start of the period.
             let (found, skipped) =
-                fleet::query(view.store, view.shard, query, None, after, CANDIDATES_MAX)?;
+                fleet::query(view.store, view.shard, today.query(), None, after, CANDIDATES_MAX)?;
             let after = after.map(|id| (id, GenerationId::new(u64::MAX)));
             let histories = tag_history::page(view.store, view.shard, after)?;
             let next =
