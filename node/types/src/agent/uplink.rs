@@ -282,9 +282,11 @@ impl Uplink {
     /// Refuses it if its size has cost readings. At QoS 0 nothing is acknowledged, so it is stored with its error.
     fn find_excess(&mut self) {
         let of_children = self.shares.iter().filter_map(|share| share.meaning.as_ref());
-        let mut errors = of_children.chain([&self.meaning]).filter_map(|it| it.error.as_ref());
-        let found = errors.find(|it| self.publication.qos > 0 && it.contains(json::IN_PARTS));
-        self.excess = found.cloned();
+        self.excess = of_children
+            .chain([&self.meaning])
+            .filter_map(|it| it.error.as_ref())
+            .find(|it| self.publication.qos > 0 && it.contains(json::IN_PARTS))
+            .cloned();
         if self.excess.is_some() {
             self.shares.clear();
             self.answers.clear();
