@@ -12,7 +12,7 @@ pub mod broker;
 mod campaigns;
 pub mod configurations;
 pub mod event_hubs;
-mod health;
+pub mod health;
 pub mod jobs;
 pub mod members;
 pub mod notifications;

@@ -1,6 +1,6 @@
 //! The hub checks itself, and raises ordinary alarms (decision 84).
 //!
-//! To add a check, declare it in `checks.rs`, add its findings there, and list it in `docs/operate/monitoring.md`.
+//! To add a check, declare it in `checks.rs`, add its findings there, and list it in [`CHECKS`] and `docs/operate/monitoring.md`.
 
 mod backups;
 mod certificates;
@@ -12,3 +12,34 @@ mod routes;
 mod tasks;
 
 pub(super) use tasks::start;
+
+/// A notification may name each as `@hub:CHECK`.
+pub const CHECKS: [&str; 27] = [
+    "backup-failed",
+    "backup-none",
+    "backup-old",
+    "ca-expiring",
+    "ca-expiring-soon",
+    "certificate-expiring",
+    "commands-paused",
+    "data-damaged",
+    "disk-full",
+    "disk-low",
+    "firmware-damaged",
+    "history-capped",
+    "history-lost",
+    "history-short",
+    "node-behind",
+    "node-down",
+    "node-overloaded",
+    "reader-behind",
+    "reader-gap",
+    "replica-stopped",
+    "report-failed",
+    "rollups-full",
+    "route-behind",
+    "route-gap",
+    "route-stuck",
+    "rule-orphaned",
+    "secrets-unencrypted",
+];

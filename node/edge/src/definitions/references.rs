@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use drover_cluster::features::health;
 use drover_cluster::wire::Invalid;
 use drover_core::alarm::hub;
 use drover_core::definitions::{Definition, DeviceType, Kind, Scope, nearest};
@@ -65,7 +66,7 @@ impl Writer {
             let former = stored.iter().flat_map(|it| named(it.content.document(), pattern));
             let former: BTreeSet<_> = former.map(|(_, name)| name).collect();
             let mut new = named(document, pattern);
-            new.retain(|(_, name)| !former.contains(name) && !is_of_hub(name));
+            new.retain(|(_, name)| !former.contains(name));
             if new.is_empty() {
                 continue;
             }
@@ -92,14 +93,13 @@ impl Writer {
         names.extend(self.rehearsed_names(kind));
         if kind == Kind::DeviceType {
             names.extend(DeviceType::BUILT_IN.map(str::to_owned));
+        } else if kind == Kind::Rule {
+            // A notification names the hub's own alarms like a rule.
+            names.insert(hub::ID.to_owned());
+            names.extend(health::CHECKS.map(|check| format!("{}:{check}", hub::ID)));
         }
         names
     }
-}
-
-/// A notification names the hub's own alarms like a rule.
-fn is_of_hub(name: &str) -> bool {
-    name.split(':').next() == Some(hub::ID)
 }
 
 fn problem(kind: Kind, name: &str, known: &BTreeSet<String>, unknown: Unknown) -> Option<String> {

@@ -21,6 +21,7 @@ const DEFINED: [&str; 7] = [
 const MISTAKES: &str = r#"
 notifications put a --to shift --rule too-wram|rules[0]: there is no rule too-wram: did you mean too-warm?
 notifications put a --to shift --rule xylophone|there is no rule xylophone: create it first
+notifications put a --to shift --rule @hub:disk-ful|did you mean @hub:disk-full?
 notifications put a --to shfit|steps[0].contacts[0]: there is no contact shfit: did you mean shift?
 definitions put dashboard a {"widgets":[{"show":"drawing","drawing":"hal"}]}|did you mean hall?
 definitions put dashboard a {"widgets":[{"show":"sql","statement":"huors"}]}|did you mean hours?
@@ -44,6 +45,17 @@ async fn a_mistyped_reference_is_refused_with_the_nearest_name() -> Result<()> {
     }
     for (command, part) in MISTAKES.lines().filter_map(|row| row.split_once('|')) {
         assert_refused(&nodes, command, part).await;
+    }
+    let manual = include_str!("../../../../docs/operate/monitoring.md");
+    let rows = manual.lines().filter(|row| row.starts_with("| `"));
+    let cells = rows.filter_map(|row| row[2..].split_once(" | "));
+    let is_check =
+        |rest: &str| ["medium ", "high ", "critical "].iter().any(|it| rest.starts_with(it));
+    let checks = cells.filter(|(_, rest)| is_check(rest)).flat_map(|(names, _)| names.split(", "));
+    let all: Vec<_> = checks.map(|it| format!("--rule @hub:{}", it.trim_matches('`'))).collect();
+    assert!(all.len() > 20, "{all:?}");
+    for some in all.chunks(8) {
+        run(&nodes, 0, &format!("notifications put hub --to shift {}", some.join(" "))).await?;
     }
     let file = nodes.folder().join("pumps.csv");
     fs::write(&file, "id,type\npump-1,pump\npump-2,pmup\n")?;
