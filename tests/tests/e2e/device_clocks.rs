@@ -79,8 +79,8 @@ async fn old_batches_keep_their_dates_and_wrong_clocks_their_spacing_sealed_or_n
             let period = format!("BETWEEN to_timestamp({from}) AND to_timestamp({until})");
             let count =
                 "SELECT count(*), count(DISTINCT time) FROM readings WHERE device = 'truck-0'";
-            let found = ask(&nodes, &format!("{count} AND name = '{name}' AND time {period}"));
-            assert_eq!(found.await?, "60,60", "{name}, sealed: {is_sealed}");
+            let question = format!("{count} AND name = '{name}' AND time {period}");
+            assert_eq!(ask(&nodes, &question).await?, "60,60", "{name}, sealed: {is_sealed}");
         }
         let latest = run(&nodes, 0, "readings truck-0").await?;
         assert!(latest.iter().any(|it| it["name"] == "old" && it["value"] == 5), "{latest:?}");
