@@ -116,8 +116,14 @@ impl ShardFleet {
             stream.bytes += run.messages.iter().map(|it| it.len() as u64).sum::<u64>();
             chunks.push(Chunk { first_offset, at_ms, runs: vec![run], segment: None });
         }
-        let Encoded { mut replace, files: made, .. } =
-            seal::encode(&**storage, shard, stream.history_version(), chunks, stream.sealed.until)?;
+        let Encoded { mut replace, files: made, .. } = seal::encode(
+            &**storage,
+            shard,
+            stream.history_version(),
+            chunks,
+            stream.sealed.until,
+            true,
+        )?;
         for (name, bytes) in &made {
             files::put(&**storage, name, bytes)?;
         }

@@ -6,6 +6,7 @@ use drover_core::definitions::DeviceType;
 use drover_core::document::Value;
 use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::level::FeatureLevel;
 use drover_core::message::Source;
 use drover_core::query::Path;
 use drover_core::readings::omissions::Omissions;
@@ -205,6 +206,8 @@ impl Cluster {
     ) -> Result<(Buckets, Option<LogTime>), Error> {
         let (mut buckets, mut kept_from) = (Buckets::default(), None);
         let shard = self.shard_of(&read.device)?;
+        // An earlier build refuses a read with that field.
+        omitted.take_if(|_| self.shared.check_level(FeatureLevel::THIRD).is_err());
         read.with_omissions = omitted.is_some().then_some(true);
         loop {
             let page = self.read(shard, read.clone()).await?;

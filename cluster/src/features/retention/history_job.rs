@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use drover_core::ids::{LogTime, NodeId, ReplicaId};
+use drover_core::level::FeatureLevel;
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::shard_operations::Replace;
 use tracing::debug;
@@ -19,6 +20,9 @@ pub(crate) async fn carry_out(
     job: &Job,
 ) -> Result<LogTime, String> {
     let history = &leader.shared.history;
+    let has_notes =
+        job.has_notes.filter(|_| leader.shared.check_level(FeatureLevel::THIRD).is_ok());
+    let job = &Job { has_notes, ..job.clone() };
     let (writer, replace) = write(leader, group, job).await?;
     let files = manifest::added(job.shard, &replace).map_err(text)?;
     let voters = group.replicas().voters;

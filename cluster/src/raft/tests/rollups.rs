@@ -141,6 +141,22 @@ fn a_mark_does_not_change_the_rollups_of_earlier_messages() {
 }
 
 #[test]
+fn a_job_without_notes_writes_the_rollups_of_earlier_builds() {
+    for has_notes in [None, Some(true)] {
+        let mut replica = replica();
+        send(
+            &mut replica,
+            "flood",
+            &Shape { days: 1, key: "k".to_owned(), element: "1", elements: 300 },
+        );
+        let job = plan::roll_up(&replica.storage, ShardId::FIRST, &Sealing::default());
+        replica.put(&plan::Job { has_notes, ..job.expect("readable").expect("there are chunks") });
+        let found = days(&replica, "flood", Order::Ascending);
+        assert_eq!(found[0].day.others.is_some(), has_notes.is_some());
+    }
+}
+
+#[test]
 fn days_that_do_not_fit_into_memory_together_are_written_and_read_in_parts() {
     let mut replica = replica();
     for (letter, elements) in [("m", 250), ("k", 10), ("m", 1)] {

@@ -559,6 +559,8 @@ pub(super) struct Roller<'a> {
     /// How many bytes `done` may still grow. `None`: it has grown too large.
     room: Option<usize>,
     failure: Option<Error>,
+    /// See [`Job::has_notes`](super::segments::plan::Job::has_notes).
+    has_notes: bool,
 }
 
 impl<'a> Roller<'a> {
@@ -568,6 +570,7 @@ impl<'a> Roller<'a> {
         shard: ShardId,
         offsets: Range<Offset>,
         bytes_max: usize,
+        has_notes: bool,
     ) -> Result<Self, Error> {
         let mut earlier = manifest(storage, shard)?;
         earlier.retain(|file| file.end <= offsets.start.get());
@@ -585,6 +588,7 @@ impl<'a> Roller<'a> {
             done: Vec::new(),
             room: Some(bytes_max),
             failure: None,
+            has_notes,
         })
     }
 
@@ -625,6 +629,9 @@ impl<'a> Roller<'a> {
 
     /// Adds the values that these messages have outside their ranges. It follows [`Self::add`].
     pub(super) fn add_omissions(&mut self, messages: &[StoredMessage]) {
+        if !self.has_notes {
+            return;
+        }
         self.close_days();
         let (none, offsets) = (Corrections::default(), self.offsets.clone());
         let filter = none.filter();
@@ -714,6 +721,7 @@ impl<'a> Roller<'a> {
         let Some(device) = &self.device else { return };
         for (place, (day, earlier)) in std::mem::take(&mut self.open) {
             let mut day = day.close(self.offsets.end);
+            day.others.take_if(|_| !self.has_notes);
             match earlier {
                 EarlierNames::Lost => day.exclude_others(),
                 EarlierNames::Unreadable(error) if day.has_others => self.failure = Some(error),

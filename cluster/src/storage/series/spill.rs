@@ -106,8 +106,11 @@ pub(crate) fn rebuild(storage: &dyn Storage, name: &FileName) -> Option<Bytes> {
     }
     let inside = rolled.range(name.first.get()..name.end.get());
     let rolled: Vec<_> = inside.map(|(_, record)| record.clone()).collect();
-    let made = if name.kind == FileKind::Rollups && !rolled.is_empty() {
-        rollups::merge(storage, shard, name.version, &rolled, 0).ok()?
+    let own = |made: Result<seal::Encoded, Error>| {
+        made.ok()?.files.into_iter().find(|(made, _)| made == name).map(|(_, bytes)| bytes)
+    };
+    if name.kind == FileKind::Rollups && !rolled.is_empty() {
+        own(rollups::merge(storage, shard, name.version, &rolled, 0))
     } else {
         let (mut sources, mut next) = (Vec::new(), name.first);
         while next < name.end {
@@ -115,7 +118,9 @@ pub(crate) fn rebuild(storage: &dyn Storage, name: &FileName) -> Option<Bytes> {
             next = chunk_end(&chunk);
             sources.push(chunk);
         }
-        seal::encode(storage, shard, name.version, sources, name.first).ok()?
-    };
-    made.files.into_iter().find(|(made, _)| made == name).map(|(_, bytes)| bytes)
+        // Its name does not tell the feature level at which it was made.
+        [true, false].into_iter().find_map(|has_notes| {
+            own(seal::encode(storage, shard, name.version, sources.clone(), name.first, has_notes))
+        })
+    }
 }

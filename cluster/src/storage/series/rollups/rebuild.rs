@@ -70,13 +70,18 @@ impl Roller<'_> {
                     if !known.names().any(|it| it == name)
                         && (known.has_others || !known.admit(name))
                     {
+                        if !self.has_notes {
+                            continue;
+                        }
                         hours = Hours::default();
                         let all = self.read(subject, correction, &whole)?.remove(&(place, name));
                         last = all.and_then(|(all, _)| all.last(whole.start));
                     }
                     let numbers = number(times.start)..number(times.end);
                     let mut part = Day::replacing(name, numbers, hours, self.offsets.end);
-                    part.omit(omitted);
+                    if self.has_notes {
+                        part.omit(omitted);
+                    }
                     if let Some((at, value)) = last {
                         part.others.get_or_insert_default().add(name, at, &value);
                     }

@@ -143,6 +143,10 @@ pub struct Job {
     /// The files that it reads.
     #[n(4)]
     pub inputs: Vec<FileName>,
+    /// Set if new rollups get omissions and the last values of further names. The leader clears it below the third feature level,
+    /// so that every replica can make the same file (H2).
+    #[n(5)]
+    pub has_notes: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -175,7 +179,14 @@ pub fn sealing(
         let offsets =
             offsets.map(|it| without_recent_imports(storage, shard, it, now)).transpose()?;
         let (version, kind) = (stream.history_version(), JobKind::Seal);
-        Ok(offsets.map(|offsets| Job { shard, version, offsets, kind, inputs: Vec::new() }))
+        Ok(offsets.map(|offsets| Job {
+            shard,
+            version,
+            offsets,
+            kind,
+            inputs: Vec::new(),
+            has_notes: Some(true),
+        }))
     })
 }
 
@@ -313,7 +324,14 @@ pub fn roll_up(
             }
         }
         let (version, kind) = (stream.history_version(), JobKind::RollUp);
-        Ok((start < stream.next).then(|| Job { shard, version, offsets, kind, inputs: Vec::new() }))
+        Ok((start < stream.next).then(|| Job {
+            shard,
+            version,
+            offsets,
+            kind,
+            inputs: Vec::new(),
+            has_notes: Some(true),
+        }))
     })
 }
 
@@ -332,6 +350,7 @@ pub fn rewrites(
             offsets: members[0].offsets.start..members[members.len() - 1].offsets.end,
             kind,
             inputs: members.iter().filter_map(|member| member.file).collect(),
+            has_notes: Some(true),
         };
         let mut chunks = manifest::chunks(storage, shard, &(Offset::default()..sealed.until))?;
         chunks.retain(|chunk| chunk_end(chunk) <= sealed.until);
@@ -411,6 +430,7 @@ pub fn rewrite_of(storage: &dyn Storage, file: FileName) -> Result<Option<Job>, 
             offsets: file.offsets(),
             kind,
             inputs: vec![file],
+            has_notes: Some(true),
         }))
     })
 }

@@ -94,7 +94,7 @@ fn encode_job(
     job: &Job,
     rollup_bytes_max: usize,
 ) -> Result<Option<Encoded>, Error> {
-    let Job { shard, version, ref offsets, kind, ref inputs } = *job;
+    let Job { shard, version, ref offsets, kind, ref inputs, has_notes } = *job;
     if let JobKind::Rollups(first_day) = kind {
         let mut sources = rollups::manifest(storage, shard)?;
         sources.retain(|source| offsets.contains(&Offset::new(source.first)));
@@ -121,7 +121,7 @@ fn encode_job(
     let encoded = if kind == JobKind::RollUp {
         roll_up(storage, job, chunks, unrolled, bytes_max)?
     } else {
-        encode_within(storage, shard, version, chunks, unrolled, bytes_max)?
+        encode_within(storage, shard, version, chunks, unrolled, bytes_max, has_notes.is_some())?
     };
     if encoded.is_some() {
         return Ok(encoded);
@@ -147,7 +147,7 @@ fn roll_up(
     }
     sort(&mut messages);
     let offsets = unrolled.max(job.offsets.start)..job.offsets.end;
-    let mut roller = Roller::new(storage, job.shard, offsets, bytes_max)?;
+    let mut roller = Roller::new(storage, job.shard, offsets, bytes_max, job.has_notes.is_some())?;
     for stored in &messages {
         for sample in samples(stored) {
             roller.add(stored, &sample);
@@ -209,8 +209,10 @@ pub fn encode(
     version: u64,
     chunks: Vec<record::Chunk>,
     unrolled: Offset,
+    has_notes: bool,
 ) -> Result<Encoded, Error> {
-    Ok(encode_within(storage, shard, version, chunks, unrolled, usize::MAX)?.unwrap_or_default())
+    Ok(encode_within(storage, shard, version, chunks, unrolled, usize::MAX, has_notes)?
+        .unwrap_or_default())
 }
 
 /// `None`: the rollups are too large.
@@ -221,6 +223,7 @@ fn encode_within(
     chunks: Vec<record::Chunk>,
     unrolled: Offset,
     rollup_bytes_max: usize,
+    has_notes: bool,
 ) -> Result<Option<Encoded>, Error> {
     let Some((first, last)) = chunks.first().zip(chunks.last()) else {
         return Ok(Some(Encoded::default()));
@@ -243,8 +246,13 @@ fn encode_within(
         return Ok(Some(Encoded { replace, ..Encoded::default() }));
     }
     let prompt = arrange(&mut messages, first_at);
-    let mut roller =
-        Roller::new(storage, shard, unrolled.max(offsets.start)..offsets.end, rollup_bytes_max)?;
+    let mut roller = Roller::new(
+        storage,
+        shard,
+        unrolled.max(offsets.start)..offsets.end,
+        rollup_bytes_max,
+        has_notes,
+    )?;
     let file =
         file::write_as(Form::Segment, &messages, &mut |stored, sample| roller.add(stored, sample));
     let file =
