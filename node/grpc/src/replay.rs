@@ -6,10 +6,10 @@ use drover_cluster::hub::audit::acting;
 use drover_core::audit::{Actor, ActorKind, Aspect, Protocol};
 use drover_core::change::Condition;
 use drover_core::definitions::{DeviceType, Kind};
-use drover_core::device::Device;
+use drover_core::device::{self, Authentication, Device, DeviceSpec};
 use drover_core::document::{Object, difference};
 use drover_core::ids::DeviceId;
-use drover_core::operations::Update;
+use drover_core::operations::{Delete, Update};
 use drover_edge::service::identities;
 use drover_edge::service::problem::Problem;
 use futures::future::{BoxFuture, join_all};
@@ -68,7 +68,6 @@ impl Service {
     }
 
     async fn replay_step(&self, step: &Revocation) -> Result<(), Problem> {
-        let (cluster, any) = (&self.cluster, Condition::Any);
         if let Aspect::Definition(kind) = step.aspect {
             return Ok(self.replay_definition(kind, &step.target, step.document.as_ref()).await?);
         }
@@ -76,9 +75,39 @@ impl Service {
         if step.aspect == Aspect::Erasure {
             // The original hub has removed the uploads, which are in no backup.
             Box::pin(self.erase_from_gateway(&id)).await?;
-            return Ok(Box::pin(cluster.erase(&id)).await.map(drop)?);
+            return Ok(Box::pin(self.cluster.erase(&id)).await.map(drop)?);
         }
-        let Some(device) = cluster.credentials(&id).await? else { return Ok(()) };
+        if let Some(device) = self.cluster.credentials(&id).await? {
+            Box::pin(self.replay_device(device, step)).await?;
+        }
+        if let Some(group) = &step.barred_from {
+            Box::pin(self.bar(&id, group)).await?;
+        }
+        Ok(())
+    }
+
+    /// A device that registered after the backup could do so again. Only a deletion leaves a revoked registration.
+    async fn bar(&self, id: &DeviceId, group: &str) -> Result<(), Error> {
+        let cluster = &self.cluster;
+        if cluster.credentials(id).await?.is_some() || cluster.registration_of(id).await?.is_some()
+        {
+            return Ok(());
+        }
+        let spec = DeviceSpec {
+            status: device::Status::Disabled,
+            status_reason: None,
+            authentication: Authentication::None,
+            tags: Object::new(),
+            desired: Object::new(),
+        };
+        cluster.create_device(id.clone(), spec).await?;
+        cluster
+            .ask(id, Delete { group: Some(group.to_owned()), ..Delete::new(Condition::Any) })
+            .await
+    }
+
+    async fn replay_device(&self, device: Device, step: &Revocation) -> Result<(), Problem> {
+        let (cluster, any, id) = (&self.cluster, Condition::Any, device.id);
         let Some(same) = step.identity.as_ref().filter(|it| it.generation == device.generation)
         else {
             if step.aspect == Aspect::Identity {

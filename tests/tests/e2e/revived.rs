@@ -11,7 +11,7 @@ use drover_tests::programs;
 
 use crate::backup::restoring;
 use crate::history::has;
-use crate::revocation::{KEY, run};
+use crate::revocation::{KEY, refusal, run};
 use crate::users::Terminal;
 
 const RESUME: &str = "cluster resume --commands send";
@@ -110,6 +110,9 @@ async fn a_restore_revives_no_erased_device_and_no_revoked_credential() -> Resul
         "enrollments delete line --group",
     ];
     run_all(&original, &changes).await?;
+    run(&original, &format!("enrollments put fleet --group --primary-key {KEY}")).await?;
+    assert_eq!(refusal(&original, "newer").await?, None);
+    run(&original, "devices delete newer").await?;
     assert!(!has(&target, KEY.as_bytes()) && !has(&target, b"mallory"), "the journal is encrypted");
 
     let mut copy = Box::pin(restored(&original, &target, &backup)).await?;
@@ -136,6 +139,8 @@ async fn a_restore_revives_no_erased_device_and_no_revoked_credential() -> Resul
     {
         assert!(Device::connect(copy.mqtt(0), id, key).await.is_err(), "{id} has logged in");
     }
+    assert_eq!(refusal(&copy, "newer").await?, Some(403_002), "the backup does not know it");
+    assert_eq!(refusal(&copy, "newest").await?, None);
 
     // The same backup again also gets the revocations of the hub that was restored from it.
     run(&copy, "devices delete undeleted").await?;
@@ -144,9 +149,14 @@ async fn a_restore_revives_no_erased_device_and_no_revoked_credential() -> Resul
     check_revoked(&third).await?;
     assert_absent(&third, "devices get undeleted").await;
 
+    Box::pin(check_undone(&original, &target, &backup)).await
+}
+
+/// An operator may want the backup as it is.
+async fn check_undone(original: &Nodes, target: &Path, backup: &str) -> Result<()> {
     let undone = Nodes::start_without_cluster(1)?;
-    let mut command = restoring(&undone, &undone.member_arguments(1), &target).await?;
-    programs::run(command.args(["--backup", &backup, "--without-revocations"])).await?;
+    let mut command = restoring(&undone, &undone.member_arguments(1), target).await?;
+    programs::run(command.args(["--backup", backup, "--without-revocations"])).await?;
     undone.keep_admin_key(&original.admin_key()?)?;
     undone.until_ready().await;
     run_all(&undone, &["users get mallory", "devices get erased"]).await?;

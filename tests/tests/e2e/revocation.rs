@@ -115,7 +115,7 @@ pub(crate) async fn applicant(nodes: &Nodes, node: usize, id: &str, key: &str) -
 }
 
 /// Registers with the key that is derived from [`KEY`]. Returns the error code, if there is one.
-async fn refusal(nodes: &Nodes, id: &str) -> Result<Option<u64>> {
+pub(crate) async fn refusal(nodes: &Nodes, id: &str) -> Result<Option<u64>> {
     let mut device = applicant(nodes, 0, id, &sas::mac(KEY, id)?).await?;
     let answer = device.ask(&format!("PUT /0ne1/registrations/{id}/register"), &[], b"").await?;
     Ok(answer.json()?["errorCode"].as_u64())

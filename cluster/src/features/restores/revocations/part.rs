@@ -27,6 +27,9 @@ pub struct Revocation {
     /// The definition, unless it is deleted. For a history cutoff, the tags.
     #[n(4)]
     pub document: Option<Object>,
+    /// The enrollment group by which the device may not register, because it was deleted, disabled or given another key.
+    #[n(5)]
+    pub barred_from: Option<String>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]

@@ -1,6 +1,7 @@
 //! Reads the revocations in a shard's audit log, in the order of their numbers.
 
 use drover_core::audit::{Aspect, Entry};
+use drover_core::device::Status;
 use drover_core::ids::{DeviceId, Etag};
 use drover_core::restore::Jumps;
 use minicbor::{Decode, Encode};
@@ -8,7 +9,7 @@ use minicbor::{Decode, Encode};
 use super::part::{Identity, Revocation};
 use crate::reads::{Cost, Read, ReadError, ShardView};
 use crate::storage::at_length;
-use crate::storage::records::{audit, state};
+use crate::storage::records::{audit, registrations, state};
 
 const RECORDS_AT_ONCE: usize = 256;
 
@@ -71,11 +72,16 @@ impl Read for ReadRevocations {
 
 fn with_state(view: &ShardView<'_>, entry: Entry, aspect: Aspect) -> Result<Revocation, ReadError> {
     let (place, target) = (entry.place, entry.record.target);
-    let (mut identity, mut document) = (None, None);
+    let (mut identity, mut document, mut barred_from) = (None, None, None);
     if !matches!(aspect, Aspect::Definition(_) | Aspect::Erasure)
         && let Ok(id) = DeviceId::from_key(&target)
     {
-        identity = state::device(view.store, view.shard, &id)?.map(|it| Identity {
+        let device = state::device(view.store, view.shard, &id)?;
+        let is_disabled = device.as_ref().is_some_and(|it| it.status == Status::Disabled);
+        barred_from = registrations::of_device(view.store, view.shard, &id)?
+            .filter(|it| it.enrollment.is_group && (it.is_revoked || is_disabled))
+            .map(|it| it.enrollment.name);
+        identity = device.map(|it| Identity {
             generation: it.generation,
             credential: (aspect == Aspect::Credential).then_some((it.status, it.authentication)),
         });
@@ -83,5 +89,5 @@ fn with_state(view: &ShardView<'_>, entry: Entry, aspect: Aspect) -> Result<Revo
             document = state::twin(view.store, view.shard, &id)?.map(|it| (*it.tags).clone());
         }
     }
-    Ok(Revocation { place, aspect, target, identity, document })
+    Ok(Revocation { place, aspect, target, identity, document, barred_from })
 }
