@@ -66,26 +66,40 @@ impl Content {
     ///
     /// It leaves out repeats, and values outside their range.
     pub fn samples(&self, received: LogTime, source: Source) -> Vec<Sample> {
-        let mut all = self.samples_with_repeats(received, source);
+        let mut all = self.samples_in_range(received, source, &mut |_, _, _| {});
         all.retain(|sample| !sample.is_duplicate);
-        self.apply_ranges(&mut all, &mut |_, _, _| {});
         all
     }
 
-    /// Removes the values outside their range from its samples, and their results.
-    pub(crate) fn apply_ranges(&self, samples: &mut Vec<Sample>, observe: Observer<'_>) {
+    /// With repeats, but without the values outside their range and their results.
+    pub(crate) fn samples_in_range(
+        &self,
+        received: LogTime,
+        source: Source,
+        observe: Observer<'_>,
+    ) -> Vec<Sample> {
+        let mut all = self.marked_samples(received, source);
+        // Ranges come first: once a value is deleted, nothing tells that its results are out of range.
         if let Some(violated) = self.system_property(ranges::PROPERTY) {
-            ranges::apply(violated, self.system_property(ranges::RESULTS), samples, observe);
+            ranges::apply(violated, self.system_property(ranges::RESULTS), &mut all, observe);
         }
+        self.without_deleted(all)
     }
 
     pub(crate) fn samples_with_repeats(&self, received: LogTime, source: Source) -> Vec<Sample> {
+        self.without_deleted(self.marked_samples(received, source))
+    }
+
+    fn marked_samples(&self, received: LogTime, source: Source) -> Vec<Sample> {
         let mut all = self.samples_as_sent(received, source);
         let results = self.system_property(computed::PROPERTY);
         let formulas = results.map(|it| computed::add(it, &mut all)).unwrap_or_default();
         let marks = self.system_property(duplicates::PROPERTY);
         let marks = marks.or_else(|| self.system_property(DUPLICATES_PROPERTY)).unwrap_or_default();
-        let mut all = duplicates::marks::apply(all, marks, &formulas);
+        duplicates::marks::apply(all, marks, &formulas)
+    }
+
+    fn without_deleted(&self, mut all: Vec<Sample>) -> Vec<Sample> {
         if let Some(deleted) = self.system_property(corrections::PROPERTY) {
             corrections::apply(deleted, &mut all);
         }

@@ -258,7 +258,11 @@ async fn ranges_and_corrections_take_results_along_and_tell_every_reader_why() -
     site.run(&format!("readings undo pump {number}")).await?;
     check("f,39 g,78 h,6", None).await?;
     site.run("readings set pump t 4 --at @130").await?;
-    check("f,18 g,36 h,6", Some("t was replaced")).await
+    check("f,18 g,36 h,6", Some("t was replaced")).await?;
+    // It brings no result back that was out of range.
+    site.run("readings delete pump t --since @0 --until @240 --keep-results").await?;
+    assert_eq!(site.sql("SELECT sum(value) FROM readings WHERE name = 'f'").await?, "18");
+    Ok(())
 }
 
 #[tokio::test]

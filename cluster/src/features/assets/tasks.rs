@@ -89,9 +89,7 @@ struct Runner {
 
 fn parse(stored: &StoredMessage) -> Vec<Sample> {
     let Ok(content) = Content::decode(stored.message.clone()) else { return Vec::new() };
-    let mut all = content.samples_with_repeats(stored.at, stored.source);
-    content.apply_ranges(&mut all, &mut |_, _, _| {});
-    all
+    content.samples_in_range(stored.at, stored.source, &mut |_, _, _| {})
 }
 
 /// The scopes of users, policies and notifications.

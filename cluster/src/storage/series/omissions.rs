@@ -24,10 +24,13 @@ pub(super) fn in_message(stored: &StoredMessage, filter: &Filter<'_>, observe: O
         return;
     }
     let _turn = parsing_turn(stored);
-    let mut all = content.samples_with_repeats(stored.at, stored.source);
-    all.retain(|sample| !sample.is_duplicate);
-    content.apply_ranges(&mut all, observe);
-    filter.hide(stored, &mut all, observe);
+    let mut observe = |sample: &Sample, name: &str, cause: &Cause| {
+        if !sample.is_duplicate {
+            observe(sample, name, cause);
+        }
+    };
+    let mut all = content.samples_in_range(stored.at, stored.source, &mut observe);
+    filter.hide(stored, &mut all, &mut observe);
 }
 
 impl Subject<'_> {
