@@ -540,8 +540,8 @@ impl Instance {
     }
 
     fn keep_values(&mut self, when: &Condition, message: Given<'_>, moment: Moment<'_>) {
-        if !self.is_raised() && self.states.iter().any(State::is_holding) && !when.keeps_readings()
-        {
+        let may_lack = || !when.keeps_readings() || when.outlasts_values();
+        if !self.is_raised() && self.states.iter().any(State::is_holding) && may_lack() {
             self.rare().values = self.values(when, message, moment);
         } else if let Some(rare) = &mut self.rare {
             rare.values.clear();

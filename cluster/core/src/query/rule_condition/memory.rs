@@ -43,9 +43,6 @@ impl Condition {
         let averages_step = self.parsed.windows.iter().any(|window| {
             window.function == Function::Average && window.argument.names(&|it| types.has_step(it))
         });
-        let outlasts_values = self.parsed.windows.iter().any(|window| {
-            acts && window.function == Function::For && Some(window.reach_ms()) > stale_ms
-        });
         let mut kept = self.kept.to_vec();
         let mut add = |is_wanted: fn(&Signal) -> bool| {
             for signal in self.signals().iter().filter(|it| is_wanted(it)) {
@@ -57,12 +54,18 @@ impl Condition {
         if names_tag || is_timed || self.states() > 0 {
             add(Signal::is_of_twin);
         }
-        if stale_ms.is_some() && (names_tag || averages_step || outlasts_values) {
+        if stale_ms.is_some() && (names_tag || averages_step || acts && self.outlasts_values()) {
             add(Signal::is_of_body);
         }
         let is_holding = kept.iter().any(Signal::is_of_body);
         let stale_ms = stale_ms.filter(|_| is_holding).unwrap_or(self.stale_ms);
         Self { kept: kept.into(), stale_ms, is_holding, ..self }
+    }
+
+    /// Whether a number can expire while a `for` counts.
+    pub(crate) fn outlasts_values(&self) -> bool {
+        let mut windows = self.parsed.windows.iter();
+        windows.any(|it| it.function == Function::For && it.reach_ms() > self.stale_ms)
     }
 
     /// Whether it takes in every sample of its device, to know whether its values still hold.

@@ -118,3 +118,11 @@ fn a_returned_alarm_is_escalated_by_any_leader_unless_a_person_has_seen_it() {
         }
     }
 }
+
+#[test]
+fn an_alarm_keeps_the_value_that_has_expired_while_its_duration_ran() {
+    let mut shard = Shard::new(r#"{"when":"t > 8 for '2h'"}"#, "{}");
+    shard.send(0, &sample(0, 9));
+    shard.pass(8_000);
+    assert_eq!(value(&shard), "t 9");
+}
