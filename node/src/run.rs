@@ -146,8 +146,10 @@ pub async fn until(
         Err(problem) => drop(failure.set(problem.to_string())),
     }
     info!("stopping");
-    node.stop(config.stop.deadline.as_duration()).await;
-    if matches!(ended, Err(Error::Repairable(_))) && !stop.is_cancelled() {
+    let needs_repair = matches!(ended, Err(Error::Repairable(_)));
+    node.stop(if needs_repair { restart::STOP_MAX } else { config.stop.deadline.as_duration() })
+        .await;
+    if needs_repair && !stop.is_cancelled() {
         restart::now();
     }
     ended

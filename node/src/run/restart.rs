@@ -3,8 +3,12 @@
 use std::env;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+use std::time::Duration;
 
 use tracing::warn;
+
+/// A failed store completes no request, so a longer wait would only prolong the outage.
+pub(super) const STOP_MAX: Duration = Duration::from_secs(1);
 
 /// Replaces this process, which keeps its id. Returns only if that is not possible.
 pub(super) fn now() {

@@ -55,8 +55,8 @@ pub(crate) fn copy(
                 removed: stream.jumps().count(offsets.clone()),
                 ..Gap::before(stream.first, offsets.start, ReaderKind::History.named(&name))
             };
-            // The build of a held upgrade could not read this kind.
-            if meta.allows(FeatureLevel::THIRD).is_ok() {
+            // A held upgrade may be rolled back, to a build that cannot read this kind.
+            if !meta.levels.is_held || meta.allows(FeatureLevel::THIRD).is_ok() {
                 gaps::change(storage, &mut writes, shard, |gaps| gaps.add(&gap, &stream))?;
             }
         }
