@@ -192,6 +192,9 @@ async fn a_single_node_corrects_a_flipped_bit_and_lists_worse_damage_as_a_gap() 
     let gaps = admin.messages.clone().list_gaps(ListGapsRequest {}).await?.into_inner().readers;
     let gaps: Vec<_> = gaps.iter().map(|it| (it.kind.as_str(), it.missed)).collect();
     assert_eq!(gaps, [("history", lost.len() as u64)]);
+    let hours = "SELECT complete FROM readings_hourly WHERE device = 'logger'";
+    let hours = nodes.drover(0, &["sql", hours]).await?;
+    assert!(hours.contains("false"), "{hours}");
     crate::health::until_alarm(&nodes, "data-damaged:1", true).await;
     let backup = nodes.folder().join("backup").display().to_string();
     nodes.drover(0, &["cluster", "backup", "create", &backup]).await?;

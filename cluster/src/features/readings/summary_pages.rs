@@ -435,7 +435,8 @@ impl ReadSummary {
             corrections::mark_all(view.store, view.shard, &mut messages)?;
         }
         let (mut entries, last) = self.days(&wanted.times, &messages, start, omitted);
-        if state::stream(view.store, view.shard)?.truncations != TruncationCount::default() {
+        let stream = state::stream(view.store, view.shard)?;
+        if stream.truncations != TruncationCount::default() || stream.holes.is_some() {
             let losses = Subject::new(view.store, view.shard, &place.device)?.losses()?;
             if losses.since(truncations, from, &wanted.times).is_some() {
                 return Ok((vec![Entry::Overtaken], None));
