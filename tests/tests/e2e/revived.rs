@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use drover_chaos::nodes::ENCRYPTION_KEY;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
-use drover_tests::programs;
+use drover_tests::{needs, programs};
 
 use crate::backup::restoring;
 use crate::history::has;
@@ -79,6 +79,7 @@ async fn check_revoked(nodes: &Nodes) -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_restore_revives_no_erased_device_and_no_revoked_credential() -> Result<()> {
     let folder = tempfile::tempdir()?;
