@@ -166,6 +166,7 @@ async fn a_backup_that_finds_a_flipped_bit_stops_that_replica() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_single_node_corrects_a_flipped_bit_and_lists_worse_damage_as_a_gap() -> Result<()> {
     let mut nodes = Nodes::start_with(1, &[crate::health::ALARMS]).await?;
