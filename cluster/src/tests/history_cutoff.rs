@@ -43,9 +43,14 @@ fn sample(time: LogTime, value: u32) -> String {
 
 /// The sum of the reading `t` in the list, in the chart and in SQL's hours.
 pub(super) async fn sums(cluster: &Cluster, truck: &DeviceId) -> [f64; 3] {
-    let times = cluster.now().minus_ms(24 * HOUR_MS)..cluster.now().plus_ms(24 * HOUR_MS);
+    sums_of_days(cluster, truck, 1).await
+}
+
+/// The same, if the list and the chart begin so many days ago.
+async fn sums_of_days(cluster: &Cluster, truck: &DeviceId, days: u64) -> [f64; 3] {
+    let times = cluster.now().minus_ms(days * 24 * HOUR_MS)..cluster.now().plus_ms(24 * HOUR_MS);
     let (listed, _) = cluster.readings(truck, "t", times.clone(), None, 100).await.expect("a page");
-    let grid = Grid::new(HOUR_MS).expect("it is not zero");
+    let grid = Grid::new(days * HOUR_MS).expect("it is not zero");
     let chart = cluster.buckets(truck, "t", times, grid).await.expect("a chart");
     let (summary, mut hourly) = (Summary::Hours, 0.0);
     let read = ReadSummary { summary, devices: None, names: None, times: EVER, place: None };
@@ -132,8 +137,8 @@ async fn a_wrong_clock_after_a_history_cutoff_shows_no_former_sample_and_hides_n
             }
             let case = format!("{ahead_ms}, sealed: {is_sealed}");
             let shown = |sums: [f64; 3]| sums.map(|sum| sum.to_string());
-            assert_eq!(shown(sums(&scoped, &truck).await), ["7"; 3], "{case}");
-            assert_eq!(shown(sums(cluster, &truck).await), ["3007"; 3], "{case}");
+            assert_eq!(shown(sums_of_days(&scoped, &truck, 201).await), ["7"; 3], "{case}");
+            assert_eq!(shown(sums_of_days(cluster, &truck, 201).await), ["3007"; 3], "{case}");
             let newest = scoped.newest_readings(&truck).await.expect("readings");
             let newest = newest.iter().find(|it| it.name == "t").and_then(|it| number(&it.value));
             assert!(newest.is_some_and(|value| value < 5.0), "{case}");

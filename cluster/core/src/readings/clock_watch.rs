@@ -75,7 +75,7 @@ impl ClockWatch {
         match last {
             None => *self = Self { last: Some(point), ..Self::default() },
             Some(last) if now.since_ms(last.1) >= STEP_MS && !is_resent => {
-                self.step(last, point, claims.first == claims.last)
+                self.step(last, point, claims.first == claims.last);
             }
             Some(_) => {}
         }
