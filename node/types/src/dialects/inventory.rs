@@ -142,14 +142,14 @@ async fn every_message_of_sparkplug_has_its_effect() {
         g/NDATA/n | 0x12050a01705001 | {"p":1}
         g/NDATA/n | 0x12090a0170180528015001 | {"ts":5,"values":{"p":1}}
         g/NDATA/n | 0x12070a017030015001 | {"p":1}
-        g/NDATA/n | 0x12070a017038015000 | stored
+        g/NDATA/n | 0x12070a017038015000 | {"p":null}
         g/NDATA/n | 0x12060a0170820100 | stored
         g/NDATA/n | 0x12060a01708a0100 | stored
         g/NDATA/n | 0x120410075001 | answered
         g/DBIRTH/n/d | 0x12070a017020035009 | online {"p":9}
         g/DDATA/n/d | 0x12050a01705001 | online {"p":1}
         g/DDEATH/n/d | | offline
-        g/DDATA/n/d | 0x12070a017038015000 | stored
+        g/DDATA/n/d | 0x12060a0170820100 | stored
         g/DBIRTH/n/d | | online
         g/NDEATH/n | | offline
         g/NCMD/n | | stored

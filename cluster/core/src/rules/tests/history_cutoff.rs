@@ -7,7 +7,7 @@ use crate::message::Source;
 use crate::query::Datum;
 use crate::query::routing::Message;
 use crate::readings::samples::{self, Envelope};
-use crate::rules::Item;
+use crate::rules::{Engine, Item};
 
 /// Further members of the rule, and whether it then sees the hidden past.
 const OWNERS: [(&str, bool); 2] = [("", true), (r#","shared":true"#, false)];
@@ -90,7 +90,13 @@ fn a_rule_that_reads_only_properties_skips_a_message_with_a_hidden_time() {
             shard.send(0, r#"{"u":1}"#);
             shard.set_history_cutoff(1_000);
             shard.pass(1_001);
-            assert_eq!(shard.engine.needs(&truck, Source::Telemetry).body, !sees_past);
+            // A rule that acts needs the times in the body anyway.
+            let rule =
+                super::defined(1, &format!(r#"{{"when":"$properties.level = 'high'"{owner}}}"#));
+            let mut alarming = self::shard("true", owner);
+            alarming.engine = Engine::new([rule], false, |_, _| None);
+            alarming.set_history_cutoff(1_000);
+            assert_eq!(alarming.engine.needs(&truck, Source::Telemetry).body, !sees_past);
             let case = format!("{owner} {part:?}");
             let item = Item { source: Source::Telemetry, message, samples: &mixed[part], stated };
             let decided = shard.engine.take(&truck, item, time(1_001), Offset::new(1));

@@ -91,14 +91,14 @@ fn a_schedule_follows_the_local_time_also_when_summer_time_ends() {
             r#"{{"when":"t > 8","schedule":{{{hours},"zone":"Europe/Berlin","zoneTag":"zone"}}}}"#
         )
     };
-    // From half past two to three on Sunday: in Berlin, that is from 1800 to 3600 and again from 5400 to 7200.
+    // From half past two to three on Sunday: in Berlin, the clock first shows 02:30 at 1800, and 03:00 at 7200.
     let night = rule(r#""days":["sun"],"from":"02:30","until":"03:00""#);
     let (warm, cold) = (r#"{"t":9}"#, r#"{"t":1}"#);
     let bodies =
         [(60, warm), (3_000, cold), (3_700, warm), (7_000, cold), (7_200, warm), (9_000, "")];
-    assert_eq!(story(&night, "{}", &bodies), "+1800 -3000 +5400 -7000");
+    assert_eq!(story(&night, "{}", &bodies), "+1800 -3000 +3700 -7000");
     assert_eq!(story(&night, "{zone:Asia/Tokyo}", &bodies), "");
-    assert_eq!(story(&night, "{zone:Atlantis}", &bodies), "+1800 -3000 +5400 -7000");
+    assert_eq!(story(&night, "{zone:Atlantis}", &bodies), "+1800 -3000 +3700 -7000");
     let morning = rule(r#""from":"09:00","until":"10:00""#);
     assert_eq!(story(&morning, "{zone:Asia/Tokyo}", &bodies), "+60 -3000");
     assert_eq!(story(&rule(r#""days":["sat","mon"]"#), "{}", &bodies), "");
