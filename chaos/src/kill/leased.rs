@@ -89,7 +89,8 @@ fn written(event: &Value) -> Option<u64> {
 fn check(event: &Value) -> Option<Violation> {
     let (written, added) = (written(event)?, &event["data"]["properties"]["lessee"]);
     let seen = format!("the change to {written} was enriched with {added}");
-    (*added != written.to_string()).then(|| Violation::new("P9 the tags of that time", NAME, seen))
+    let is_right = added.as_str().and_then(|text| text.parse().ok()) == Some(written);
+    (!is_right).then(|| Violation::new("P9 the tags of that time", NAME, seen))
 }
 
 #[cfg(test)]

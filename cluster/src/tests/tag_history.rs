@@ -6,7 +6,7 @@ use drover_core::json::parse_object;
 use drover_core::operations::{Delete, ForgetDeletions, ForgetTags};
 
 use super::commands::command;
-use super::history::{sealing_soon, sealing_with, send, until_sealed};
+use super::history::{paused_clock, sealing_soon, sealing_with, send, until_sealed};
 use super::history_cutoff::{customer, scope_b, sums};
 use super::*;
 use crate::features::event_hubs::BuiltInEndpoint;
@@ -74,7 +74,13 @@ async fn commands_of_b(cluster: &Cluster, device: &DeviceId) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn former_tags_outlast_a_split_a_failover_and_a_restore_and_end_with_an_erasure() {
-    let mut nodes = sealing_soon(3, None).await;
+    let clock = paused_clock();
+    let configure = |config: &mut Config| {
+        config.clock = Arc::clone(&clock);
+        config.limits.retention_interval = Duration::from_millis(500);
+        (config.sealing.after_ms, config.sealing.span_ms) = (1_000, 1_000);
+    };
+    let (_pipes, mut nodes) = start_whole(3, configure).await;
     let cluster = &nodes[0].cluster.clone();
     let in_last = |stem: &str| {
         let mut all = (0..100).map(|serial| id(&format!("{stem}-{serial}")));
@@ -110,18 +116,19 @@ async fn former_tags_outlast_a_split_a_failover_and_a_restore_and_end_with_an_er
     until("the split has ended", async || cluster.split_group(home).await.is_ok()).await;
     Box::pin(check(cluster)).await;
 
-    let leads = |node: &Node| node.cluster.shared.groups.led(GroupId::Shard(home)).is_some();
-    until("the group has a leader", async || nodes.iter().any(leads)).await;
-    let former = nodes.remove(nodes.iter().position(leads).expect("it was waited for"));
+    let leader = |nodes: &[Node], group: GroupId| {
+        nodes.iter().position(|node| node.cluster.shared.groups.led(group).is_some())
+    };
+    let last = GroupId::Shard(home);
+    until("the group has a leader", async || leader(&nodes, last).is_some()).await;
+    let former = nodes.remove(leader(&nodes, last).expect("it was waited for"));
     former.cluster.stop(5_000).await;
-    let leads_meta = |node: &Node| node.cluster.shared.groups.led(GroupId::Meta).is_some();
-    until("the meta group has a leader", async || nodes.iter().any(leads_meta)).await;
+    for group in [GroupId::Meta, GroupId::Shard(ShardId::FIRST), last] {
+        until("the group has a new leader", async || leader(&nodes, group).is_some()).await;
+    }
     Box::pin(check(&nodes[0].cluster)).await;
 
-    let clock = Arc::clone(&former.cluster.shared.config.clock);
-    let restoring = feature_state::restored_from(&nodes, Duration::from_secs(1), |config| {
-        config.clock = Arc::clone(&clock);
-    });
+    let restoring = feature_state::restored_from(&nodes, Duration::from_secs(1), configure);
     let node = Box::pin(restoring).await;
     let cluster = &node.cluster;
     feature_state::resume(cluster).await;

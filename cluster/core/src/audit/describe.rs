@@ -18,7 +18,7 @@ use crate::json;
 use crate::level::LevelChange;
 use crate::membership::{Departure, MembershipChange};
 use crate::meta::MetaChange;
-use crate::operations::{HandleAlarm, Import, ReviseTwin, UpdateTwin};
+use crate::operations::{BackdateTags, HandleAlarm, Import, ReviseTwin, UpdateTwin};
 use crate::readings::corrections::{Action, Selection};
 use crate::readings::shortest;
 use crate::restore::{Restore, Stage};
@@ -84,14 +84,8 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         D::ForgetRegistration(_) => (Registry, "registration.delete", none()),
         D::EndConnection(_) => (Operation, "device.disconnect", none()),
         D::UpdateTwin(update) | D::ReviseTwin(ReviseTwin(update)) => of_twin(update),
-        D::SetHistoryCutoff(it) => {
-            (Registry, "device.set-history-cutoff", names([("tags", Some(&it.tags))]))
-        }
-        D::BackdateTags(it) => {
-            let mut detail = names([("tags", Some(&it.patch))]);
-            detail.insert("since".to_owned(), text(iso_time(it.since.at)));
-            (Registry, "twin.backdate", detail)
-        }
+        D::SetHistoryCutoff(it) => (Registry, "device.set-history-cutoff", tag_names(&it.tags)),
+        D::BackdateTags(it) => of_backdating(it),
         D::SendCommand(new) => (Operation, "command.send", command(new.id.as_str())),
         D::Once(once) => return of_device(actor, id, &once.plain()),
         D::CancelCommand(it) => (Operation, "command.cancel", command(it.command.as_str())),
@@ -161,6 +155,16 @@ fn of_twin(update: &UpdateTwin) -> (Category, &'static str, Object) {
     let action = if update.mode == TwinUpdate::Merge { "twin.update" } else { "twin.replace" };
     let sections = [("tags", update.tags.as_ref()), ("desired", update.desired.as_ref())];
     (Category::Operation, action, names(sections))
+}
+
+fn of_backdating(BackdateTags { patch, since }: &BackdateTags) -> (Category, &'static str, Object) {
+    let mut detail = tag_names(patch);
+    detail.insert("since".to_owned(), text(iso_time(since.at)));
+    (Category::Registry, "twin.backdate", detail)
+}
+
+fn tag_names(tags: &Object) -> Object {
+    names([("tags", Some(tags))])
 }
 
 fn of_import(import: &Import) -> (Category, &'static str, Object) {
