@@ -1,7 +1,8 @@
 """Compares formulas, assets and consumption with pandas, on generated fleets with late, repeated and missing samples.
 
 The argument is JSON: `drover` and its `options`, the `mqtt` port, the `sql` parameters of psycopg, and a `folder`.
-The test kills a node when the script says "kill". With `again`, the script only compares the bills of an earlier run.
+The test takes a backup when the script says "billed", and kills a node when it says "kill".
+With `again`, the script only compares the bills of an earlier run.
 SEED selects other fleets.
 """
 import json
@@ -371,14 +372,15 @@ def check_gone():
 
 
 def main():
+    change_meters()
+    check_bills()
+    print("billed", flush=True)
     apply("device-type", {"meter": METER})
     # The live parent holds no value, so its results do not depend on when the gaps of its halls are filled.
     live, past = Site("live", 1, 2, parent_stale_s=1), Site("past", 10, 30, parent_stale_s=30)
     apply("device-type", live.types | past.types)
     apply("asset", live.assets)
     counters = import_counters()
-    change_meters()
-    check_bills()
     history_end = now_ms() // 1000 * 1000 - 600_000
     history_start = history_end - 1_200_000
     for meter in past.meters:

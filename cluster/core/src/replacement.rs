@@ -164,7 +164,7 @@ fn with_ids<'a>(text: &str, mut instead: impl FnMut(&str) -> Option<Vec<&'a Devi
         }
         match token.trim().to_ascii_lowercase().as_str() {
             "deviceid" | "$connectiondeviceid" => {
-                (is_id, is_in_list, comparison) = (true, false, written.len())
+                (is_id, is_in_list, comparison) = (true, false, written.len());
             }
             "[" => is_in_list = true,
             "" | "=" | "==" | "!=" | "<>" | "in" | "nin" => {}

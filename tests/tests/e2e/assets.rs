@@ -54,14 +54,15 @@ async fn computed_values_equal_those_of_pandas_when_a_leader_is_killed() -> Resu
     let first = meta_leader(&nodes).await?;
     let node = (first + 1) % 3;
     let mut script = comparison(&nodes, node, false)?;
+    script.says("billed").await?;
+    let backup = nodes.folder().join("backup");
+    nodes.drover(node, &["cluster", "backup", "create", &backup.to_string_lossy()]).await?;
     script.says("kill").await?;
     // The script needs its own node, even if that has become the leader.
     let leader = meta_leader(&nodes).await.ok().filter(|leader| *leader != node);
     nodes.kill(leader.unwrap_or(first))?;
     script.says("done").await?;
 
-    let backup = nodes.folder().join("backup");
-    nodes.drover(node, &["cluster", "backup", "create", &backup.to_string_lossy()]).await?;
     let mut copy = restored(&nodes).await?;
     resume(&copy, 0).await?;
     copy.stop(0)?;
@@ -70,7 +71,9 @@ async fn computed_values_equal_those_of_pandas_when_a_leader_is_killed() -> Resu
     }
     copy.restart(0)?;
     copy.until_ready().await;
-    let count = copy.drover(0, &["sql", "SELECT count(*) FROM messages", "--csv"]).await?;
+    let ends = "SELECT sum(items) FROM (SELECT max(stream_offset) + 1 AS items FROM readings \
+        WHERE name = 'wh' GROUP BY shard) shards";
+    let count = copy.drover(0, &["sql", ends, "--csv"]).await?;
     let count: f64 = count.lines().last().context("a row")?.parse()?;
     let sealed = async || {
         metric(&copy.get(0, "/metrics").await.ok()?, "drover_storage_sealed_messages_total")

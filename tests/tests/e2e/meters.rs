@@ -111,21 +111,23 @@ async fn a_finished_day_stays_when_meters_are_moved_replaced_and_deleted() -> Re
         ("hall", "480"),
     ];
     let expected = BTreeMap::from(expected.map(|(view, sums)| (view, sums.to_owned())));
-    for command in [
+    let moves = [
         r#"twins patch meter-2 --tags {"site":"east"}"#,
         r#"assets put depot {"inputs":{"parts":["yard"]}}"#,
         r#"assets put plant {"inputs":{"parts":["hall"]}} --replace"#,
         "devices replace meter-1 em-77",
+    ];
+    let deletions = [
         "devices delete meter-1",
         "devices delete meter-2",
         r#"devices create meter-2 --tags {"site":"east"}"#,
-    ] {
-        run(&nodes, 0, command).await?;
-        // Until the plant has lost the yard, both have it.
-        if !command.contains("depot") {
-            assert_eq!(views(&nodes).await?, expected, "after {command}");
-            assert_eq!(day(&nodes, Some("east"), "").await?, "", "after {command}");
+    ];
+    for commands in [&moves[..], &deletions[..]] {
+        for command in commands {
+            run(&nodes, 0, command).await?;
         }
+        assert_eq!(views(&nodes).await?, expected, "after {commands:?}");
+        assert_eq!(day(&nodes, Some("east"), "").await?, "", "after {commands:?}");
     }
     assert_eq!(day(&nodes, None, "--devices deviceId='em-77'").await?, "=480");
     import(&nodes, &[("meter-2", 0, counting(10, 24))]).await?;

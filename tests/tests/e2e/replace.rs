@@ -12,6 +12,13 @@ use tokio::process::Command;
 use crate::rules::run;
 
 const HOUR_MS: u64 = 3_600_000;
+/// The selections of [`define_tank`] that the new gauge misses, besides a rule.
+const MISSED: [&str; 4] = [
+    "widget 2 (fleet) of the dashboard plant",
+    "input ones of the asset tank",
+    "route erp",
+    "statement levels",
+];
 
 async fn connect(nodes: &Nodes, id: &str) -> Result<Device> {
     Device::connect(nodes.mqtt(0), id, &nodes.admin(0)?.create_device(id).await?).await
@@ -80,12 +87,7 @@ async fn a_new_gauge_stops_the_pump_and_each_caller_changes_only_what_it_may() -
         "Disable gauge-1",
     ]);
     assert_eq!(first[0]["steps"], steps);
-    for missed in [
-        "widget 2 (fleet) of the dashboard plant",
-        "input ones of the asset tank",
-        "route erp",
-        "statement levels",
-    ] {
+    for missed in MISSED {
         let warning = format!("The {missed} does not apply to gauge-2");
         assert!(first[0]["warnings"].to_string().contains(&warning), "{missed}: {first:?}");
     }

@@ -220,7 +220,7 @@ impl Meter {
                 let Some(group) = group_of(tags, &place) else { continue };
                 match all.last_mut() {
                     Some(last) if last.0.end == times.start && last.1 == group => {
-                        last.0.end = times.end
+                        last.0.end = times.end;
                     }
                     _ => all.push((times, group)),
                 }

@@ -140,7 +140,7 @@ impl Cluster {
         let kind = self.applied()?.get(Kind::DeviceType, &meter.kind);
         let counter = kind.and_then(|it| Some(it.device_type()?.readings.get(&listed)?.counter()));
         let (generation, start) = (Some(meter.generation), meter.start);
-        let series = ReadSeries { generation, start, ..ReadSeries::of(&meter.device, name) };
+        let series = ReadSeries { start, generation, ..ReadSeries::of(&meter.device, name) };
         // The meter has only the times that the scope may see. The device may be outside of it by now.
         let (unscoped, slack_ms) = (self.unscoped(), Some(calendar.slack_ms()));
         let mut groups = groups.to_vec();
