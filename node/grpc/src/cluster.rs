@@ -92,8 +92,7 @@ impl ClusterMethods for Service {
         request: Request<admin::ResumeClusterRequest>,
     ) -> Reply<admin::ResumeClusterResponse> {
         let commands = restores::choice(request.get_ref().commands()).map_err(status::of)?;
-        let is_restored = matches!(self.cluster.check_live(), Err(Error::Inert));
-        if is_restored && !request.get_ref().without_revocations {
+        if self.cluster.is_paused() && !request.get_ref().without_revocations {
             self.replay_stored().await?;
         }
         self.cluster.resume(commands).await.map_err(status::of)?;

@@ -11,6 +11,7 @@ use drover_tests::{needs, programs};
 
 use crate::backup::restoring;
 use crate::history::has;
+use crate::restored::{recover_first, until_replicated};
 use crate::revocation::{KEY, refusal, run};
 use crate::users::Terminal;
 
@@ -161,5 +162,25 @@ async fn check_undone(original: &Nodes, target: &Path, backup: &str) -> Result<(
     undone.keep_admin_key(&original.admin_key()?)?;
     undone.until_ready().await;
     run_all(&undone, &["users get mallory", "devices get erased"]).await?;
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_recovered_node_replays_the_revocations_that_it_has_missed() -> Result<()> {
+    let target = tempfile::tempdir()?;
+    let url = target.path().display().to_string();
+    let schedule = [("backup.url", &url[..]), ("backup.unencrypted", "true")];
+    let mut nodes = Nodes::start_with(3, &schedule).await?;
+    nodes.admin(0)?.create_device("pump").await?;
+    until_replicated(&nodes).await;
+    nodes.stop(0)?;
+    nodes.until_ready().await;
+    nodes.drover(1, &["devices", "delete", "pump"]).await?;
+    nodes.drover(1, &["policies", "delete", "registryRead"]).await?;
+    recover_first(&mut nodes, &[1, 2]).await?;
+    run_all(&nodes, &["devices get pump", RESUME]).await?;
+    assert_absent(&nodes, "devices get pump").await;
+    assert_absent(&nodes, "policies get registryRead").await;
     Ok(())
 }

@@ -111,7 +111,7 @@ impl Cluster {
     /// Leaves out what the backup has, and each subject that this hub has changed later. So a repeated replay undoes nothing.
     pub async fn plan_replay(&self, parts: &StoredParts) -> Result<Replay, Error> {
         let (meta, mut replay) = (self.meta().ok_or(Error::NotInitialized)?, Replay::default());
-        if meta.ancestor.is_none() {
+        if meta.copy_of.is_some() && meta.ancestor.is_none() {
             replay.problem = Some("this hub was restored without it".to_owned());
             return Ok(replay);
         }
