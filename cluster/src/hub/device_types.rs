@@ -27,8 +27,7 @@ use crate::reads::scopes::GetTopicTags;
 use crate::sessions::layouts::{TypeAdditions, Version};
 use crate::wire::message::Content;
 
-const NO_ROOM: &str =
-    "some samples have no results of formulas, because those had no room: send smaller batches";
+const NO_ROOM: &str = "the results of its formulas are too large: send fewer samples at once";
 
 impl Cluster {
     /// Adds the layout of the device's type to its telemetry. It may ask the shard's leader, so check the rate limit first.
@@ -149,14 +148,11 @@ impl Cluster {
         for message in messages {
             let Ok(mut content) = Content::decode(Message::clone(message)) else { continue };
             if add_type(&mut content, layout, formulas, now, &mut room_bytes) > 0 {
-                note(NO_ROOM);
-                // A device may send the same batch for ever, and cannot tell which of its messages is at fault.
+                // Over MQTT, several messages are tried again one by one.
                 if is_alone {
-                    return Err(Error::Invalid {
-                        field: "message".into(),
-                        problem: NO_ROOM.into(),
-                    });
+                    note(NO_ROOM);
                 }
+                return Err(Error::Invalid { field: "message".into(), problem: NO_ROOM.into() });
             }
             if let Some(ranges) = &found.ranges
                 && let Some((violated, problems)) =

@@ -75,6 +75,8 @@ pub(super) struct Live {
     pending_messages: usize,
     pending_bytes: usize,
     in_flight: InFlight,
+    /// So many messages are stored one by one, because they were too large together.
+    unbatched: usize,
     throttle: Option<Box<Throttle>>,
     replies: VecDeque<Outgoing>,
     packet_ids: PacketIds,
@@ -137,6 +139,7 @@ impl Live {
             pending_messages: 0,
             pending_bytes: 0,
             in_flight: InFlight::Nothing,
+            unbatched: 0,
             throttle: None,
             replies: VecDeque::from([accepted.into()]),
             packet_ids: PacketIds::default(),
@@ -325,7 +328,8 @@ impl Live {
     fn begin_batch(&mut self, first: Telemetry, config: &Config) -> Request {
         let mut bytes = first.message.0.len();
         let mut batch = vec![first];
-        while batch.len() < config.batch_messages
+        while self.unbatched == 0
+            && batch.len() < config.batch_messages
             && let Some(Work::Telemetry(next)) = self.waiting.front()
             && bytes + next.message.0.len() <= config.batch_bytes
             && let Some(Work::Telemetry(next)) = self.waiting.pop_front()
@@ -393,6 +397,14 @@ impl Live {
         let in_flight = std::mem::replace(&mut self.in_flight, InFlight::Nothing);
         match (in_flight, outcome) {
             (InFlight::Telemetry(batch), Outcome::Appended(Ok(_))) => self.stored(batch),
+            (InFlight::Telemetry(batch), Outcome::Appended(Err(Error::Invalid { .. })))
+                if batch.len() > 1 =>
+            {
+                self.unbatched = batch.len();
+                for telemetry in batch.into_iter().rev() {
+                    self.waiting.push_front(Work::Telemetry(telemetry));
+                }
+            }
             (InFlight::ReadTwin(request), Outcome::Twin(read)) => {
                 self.release(0);
                 self.answer_read(&request, read, now.unix_ms)?;
@@ -430,6 +442,7 @@ impl Live {
     }
 
     fn stored(&mut self, batch: Vec<Telemetry>) {
+        self.unbatched = self.unbatched.saturating_sub(1);
         for telemetry in batch {
             self.release(telemetry.message.0.len());
             self.acknowledge(telemetry.ack);

@@ -298,6 +298,25 @@ fn a_batch_is_bounded_in_messages_and_bytes() {
 }
 
 #[test]
+fn messages_that_are_too_large_together_are_stored_one_by_one() {
+    let mut device = Device::connected(Config::default());
+    let refuse = |device: &mut Device| {
+        let error = Error::Invalid { field: "message".into(), problem: "too large".into() };
+        device.answer(Outcome::Appended(Err(error)));
+    };
+    device.publish(TELEMETRY, 1, b"a");
+    device.publish(TELEMETRY, 2, b"b");
+    assert_eq!(device.appended().len(), 2);
+    refuse(&mut device);
+    assert_eq!(device.appended(), [b"a"]);
+    device.stored();
+    assert_eq!(device.replies(), [Reply::Puback(1)]);
+    assert_eq!(device.appended(), [b"b"]);
+    refuse(&mut device);
+    assert!(device.closed().is_some());
+}
+
+#[test]
 fn a_batch_grows_while_it_waits_for_its_turn() {
     let mut device = Device::connected(Config::default());
     for id in 1..=3 {
