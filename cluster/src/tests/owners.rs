@@ -2,10 +2,11 @@
 
 use drover_core::alarm::Handling;
 use drover_core::alarm::notices::Notice;
+use drover_core::change::{Change, Sender};
 use drover_core::definitions::{ABSENT, Kind, Route, Scope};
 use drover_core::ids::{CommandSequence, LogTime};
 use drover_core::json::parse_object;
-use drover_core::operations::Delete;
+use drover_core::operations::{Delete, Telemetry};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
@@ -13,6 +14,7 @@ use super::history::paused_clock;
 use super::*;
 use crate::consumers::{MakeSink, SinkError};
 use crate::features::notifications::{MakeMessenger, Messenger};
+use crate::shard::serve::change_own;
 use crate::storage;
 use crate::wire::message::Content;
 
@@ -309,6 +311,27 @@ async fn the_contacts_of_the_next_customer_get_no_alarm_of_the_former_one() {
     };
     until("the call for the operator's rule", async || is_called("zone")).await;
     assert!(!is_called(&warm));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_that_is_behind_sends_no_command_to_a_device_that_has_left_its_scope() {
+    let (nodes, truck) = Box::pin(hub_with_truck()).await;
+    let cluster = &nodes[0].cluster;
+    let rule = define(cluster, r#""command":"cool""#, &truck).await;
+    let _connection = open(cluster, &truck).await;
+    let sender = Sender::Session(cluster.device(&truck).await.expect("a device").presence.epoch);
+    let messages = vec![Content { body: r#"{"t":9}"#.into(), ..Content::default() }.encode()];
+    let warm = Change::Device(truck.clone(), Telemetry { sender, messages }.into());
+    // The message waits for the log entry of the move, so the rule decides after both.
+    let sending = Box::pin(change_own(&cluster.shared, shard(cluster, &truck), &warm, 1_000));
+    let moving = Box::pin(async {
+        sleep(Duration::from_millis(1)).await;
+        give(cluster, &truck, 2).await;
+    });
+    assert!(tokio::join!(sending, moving).0.is_ok());
+    until("the rule decides", async || stored_alarms(cluster, &truck).contains_key(&rule)).await;
+    let page = cluster.commands(&truck, CommandSequence::default(), 9, false).await;
+    assert!(page.expect("a page").commands.is_empty());
 }
 
 /// Keeps the notices of one contact.

@@ -7,6 +7,7 @@ mod actions;
 mod backlog;
 mod backtest;
 pub(crate) mod common_alarms;
+mod departures;
 mod inputs;
 mod outcomes;
 mod pace;

@@ -319,6 +319,7 @@ impl Runner {
                     decision.what.add_evidence(&mut decide.verdict);
                 }
                 self.leader.check_verdict(&device.id, &mut decide.verdict, &mut check)?;
+                super::departures::refuse_if_left(&self.leader, &device.id, &mut decide)?;
                 shelves::shelve_raise(&self.leader, &device.id, &mut decide)?;
                 let is_ending = pace::is_ending(&decided[place..]);
                 super::outcomes::track(&self.leader, decision, is_ending, &mut decide.verdict);
