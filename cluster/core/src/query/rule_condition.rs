@@ -509,7 +509,12 @@ impl Condition {
             }
             let value = window.argument.evaluate(&view).inspect_err(|over| result = Err(*over));
             let value = value.unwrap_or(Datum::Undefined);
-            if !self.is_weighted(window, moment.holds) {
+            if rest[0].is_holding()
+                && matches!(value, Datum::Undefined | Datum::Null)
+                && message.is_some_and(|it| memory::ends_held(&window.argument, it, moment.holds))
+            {
+                rest[0] = State::Unknown;
+            } else if !self.is_weighted(window, moment.holds) {
                 window.update(&mut rest[0], moment, &value);
             } else if let Some(number) = value.as_number() {
                 window.step(&mut rest[0], moment.time, number);

@@ -136,7 +136,11 @@ impl Version {
 
     /// The index of a device's type, if that changes how the rule's values hold.
     pub(super) fn kind_of(&self, twin: &Twin) -> Option<u16> {
-        self.types.find(&twin.tags, &self.readings).filter(|_| self.is_holding)
+        self.types.find(&twin.tags, &self.readings).filter(|_| self.follows_holds())
+    }
+
+    pub(super) fn follows_holds(&self) -> bool {
+        self.rule.conditions().any(Condition::follows_holds)
     }
 
     /// Whether the age of its samples matters.

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use super::{Condition, Given};
+use crate::document::Value;
 use crate::ids::LogTime;
 use crate::query::holds::{Holds, HoldsByType};
 use crate::query::latest::{Kept, Latest};
@@ -25,6 +26,47 @@ fn latest(state: &State) -> Option<&Latest> {
 /// Whether a reading has a value that holds, or an unknown one.
 fn may_hold(signal: &Signal, state: &State, holds: &Holds) -> bool {
     latest(state).is_none_or(|it| holds.ms(signal, &it.value).is_some())
+}
+
+/// Whether an expression takes one of these names for a boolean or a text.
+fn tests_state(expression: &Expression<Signal>, is_wanted: &dyn Fn(&Signal) -> bool) -> bool {
+    let is_name = |it: &Expression<Signal>| matches!(it, Expression::Name(name) if is_wanted(name));
+    let is_state = |it: &Expression<Signal>| {
+        matches!(it, Expression::Literal(Value::Bool(_) | Value::Text(_)))
+    };
+    is_name(expression)
+        || expression.any(&|part| match part {
+            Expression::Not(inner) => is_name(inner),
+            Expression::All(parts) | Expression::Any(parts) => parts.iter().any(is_name),
+            Expression::Compare(sides) => {
+                is_name(&sides.0) && is_state(&sides.2) || is_state(&sides.0) && is_name(&sides.2)
+            }
+            Expression::In { value, among, .. } => is_name(value) && among.iter().any(is_state),
+            Expression::Undefined
+            | Expression::Literal(_)
+            | Expression::Name(_)
+            | Expression::Array(_)
+            | Expression::Call(_)
+            | Expression::Negative(_)
+            | Expression::Arithmetic(..)
+            | Expression::Window(_) => false,
+        })
+}
+
+/// Whether a sample ends a value that holds, and that the argument of a `for` reads. The former value may not be kept, so the
+/// argument tells what it was.
+pub(super) fn ends_held(
+    argument: &Expression<Signal>,
+    sample: &dyn Scope<Signal>,
+    holds: &Holds,
+) -> bool {
+    let is_ended = |it: &Signal| {
+        it.is_of_body()
+            && sample.has(it)
+            && Kept::of(&sample.get(it), TEXT_CHARACTERS_MAX).is_none()
+            && holds.ms(it, &Kept::Flag(true)).is_some()
+    };
+    argument.names(&|it| holds.is_step(it) && is_ended(it)) || tests_state(argument, &is_ended)
 }
 
 impl Condition {
@@ -60,6 +102,11 @@ impl Condition {
         let is_holding = kept.iter().any(Signal::is_of_body);
         let stale_ms = stale_ms.filter(|_| is_holding).unwrap_or(self.stale_ms);
         Self { kept: kept.into(), stale_ms, is_holding, ..self }
+    }
+
+    /// Whether the end of a value that holds can change it.
+    pub(crate) fn follows_holds(&self) -> bool {
+        self.is_holding || self.parsed.windows.iter().any(|it| it.function == Function::For)
     }
 
     /// Whether a number can expire while a `for` counts.

@@ -46,9 +46,9 @@ impl Backtester {
         probe.has_held(&self.version)
     }
 
-    /// Whether the rule keeps latest values, so that a null can end a boolean.
+    /// Whether the rule keeps latest values or has a `for`, so that a null can end a boolean.
     pub fn is_holding(&self) -> bool {
-        self.version.is_holding
+        self.version.follows_holds()
     }
 
     /// Whether a null can end a value that one of these devices has, or a step of any type.

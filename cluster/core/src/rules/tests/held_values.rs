@@ -61,6 +61,23 @@ fn a_silence_or_a_null_ends_a_held_value() {
 }
 
 #[test]
+fn a_null_ends_the_duration_of_a_value_that_holds() {
+    let step = r#"{"readings":{"door":{"step":true}}}"#;
+    for (when, kind, value, expected) in [
+        ("door = true", "{}", "true", &[][..]),
+        ("door", "{}", "true", &[]),
+        ("door = 'open'", "{}", r#""open""#, &[]),
+        ("door = 1", step, "1", &[]),
+        ("door = 1", "{}", "1", &[5]),
+        ("door = true", r#"{"readings":{"door":{"step":false}}}"#, "true", &[5]),
+    ] {
+        let first = format!(r#"{{"door":{value}}}"#);
+        let bodies = [(0, first.as_str()), (1, r#"{"door":null}"#), (10, "")];
+        assert_eq!(raises(&format!("({when}) for '5m'"), kind, &bodies), expected, "{when} {kind}");
+    }
+}
+
+#[test]
 fn a_number_holds_only_as_a_step_and_for_the_duration_of_that() {
     let when = "mode = 1 AND t > 8";
     for mode in [r#"{"mode":1}"#, r#"{"mode":"1"}"#] {
