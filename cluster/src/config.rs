@@ -20,6 +20,7 @@ use crate::storage::series::segments::plan::Sealing;
 
 /// What a node needs to start.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Config {
     pub node: NodeId,
     /// The program's version, shown to operators.

@@ -79,6 +79,8 @@ async fn a_single_node_pages_for_a_stuck_route_and_for_its_full_disk() -> Result
 async fn a_hub_with_data_has_an_alarm_after_a_day_until_it_has_a_backup() -> Result<()> {
     let (mut nodes, clock) = Nodes::prepare_with_clock()?;
     nodes.set(0, ALARMS.0, ALARMS.1);
+    // The settings of test nodes come from `drover dev`.
+    nodes.set(0, "backup.expected", "true");
     // The tokens of the command line last for a day.
     clock.set(-8 * 3_600)?;
     let nodes = nodes.started(1).await?;
