@@ -35,7 +35,7 @@ const DENIED: &str = "mqtt-denied";
 const WITHHELD: &str = "mqtt-withheld";
 /// The time of samples that state none.
 const CREATED: &str = "iothub-creation-time-utc";
-/// When another hub has stored the message that its route publishes here.
+/// When another hub has stored the message that a bridge forwards from its route.
 const ENQUEUED: &str = "iothub-enqueuedtime";
 
 /// A message as its sender has published it.
@@ -255,6 +255,22 @@ mod tests {
     use drover_core::message::Source;
 
     use super::*;
+
+    #[test]
+    fn a_forwarded_sample_has_the_time_of_its_measurement_or_of_its_first_hub() {
+        let (created, enqueued) =
+            ((CREATED, "2027-01-15T06:00:00Z"), (ENQUEUED, "2027-01-15T07:00:00.0000000Z"));
+        let received = LogTime::new(1_800_000_000_000);
+        for (user, hours) in [(vec![enqueued, created], 2), (vec![enqueued], 1), (vec![], 0)] {
+            let user = user.into_iter().map(|(name, time)| (name.to_owned(), time.to_owned()));
+            let plain = Publication::new(key_of("pump"), "pump", r#"{"t":1}"#);
+            let meaning = Meaning { has_readings: true, ..Meaning::default() };
+            let message = Publication { user: user.collect(), ..plain }.message(&meaning, true);
+            let content = Content::decode(message).expect("a message");
+            let samples = content.samples(received, Source::Telemetry);
+            assert_eq!(samples[0].time, received.minus_ms(hours * 3_600_000));
+        }
+    }
 
     #[test]
     fn subscribers_get_what_was_published_and_rules_get_what_was_decoded() {

@@ -1,17 +1,21 @@
 //! Publishes events to another MQTT broker, with QoS 1 of MQTT 5.
 //!
-//! The payload is the body as the device sent it. User properties say the rest. A batch counts as delivered when the broker has
+//! The payload is the body as the device sent it, and a poll gets its time. User properties say the rest. A batch counts as delivered when the broker has
 //! acknowledged each of its messages: only then does the consumer move on.
 
 mod client;
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_base::tls::trust;
 use drover_cluster::consumers::{Batch, Routed, Sink, SinkError};
+use drover_cluster::wire::message::Content;
 use drover_core::broker::Text;
 use drover_core::broker::topic::TOPIC_BYTES_MAX;
 use drover_core::definitions::Route;
+use drover_core::documents::text;
+use drover_core::json::{parse_object, render_object};
 use drover_edge::routed_properties;
 use futures::future::BoxFuture;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
@@ -32,6 +36,7 @@ pub(super) struct Mqtt {
     broker: Broker,
     /// With `{device}` and `{source}`.
     topic: String,
+    is_raw: bool,
     /// `None` before the first batch and after a failure.
     connection: Mutex<Option<Connection>>,
 }
@@ -61,7 +66,7 @@ impl Mqtt {
             user,
             password: route.password.clone(),
         };
-        Ok(Self { broker, topic, connection: Mutex::new(None) })
+        Ok(Self { broker, topic, is_raw: route.is_raw, connection: Mutex::new(None) })
     }
 
     async fn publish(&self, messages: &[Routed]) -> Result<(), SinkError> {
@@ -81,13 +86,27 @@ impl Mqtt {
     fn outgoing(&self, message: &Routed) -> Result<Publish, String> {
         let content = message.content().map_err(|error| error.to_string())?;
         let stored = &message.stored;
+        let is_made_by_hub = stored.device.is_child() && !self.is_raw;
+        let dated = is_made_by_hub.then(|| dated_body(&content)).flatten();
         Ok(Publish {
             topic: topic(&self.topic, stored.device.as_str(), stored.source.name()),
             content_type: content.system_property("content-type").map(str::to_owned),
             properties: routed_properties::all(message, &content),
-            payload: content.body,
+            payload: dated.unwrap_or(content.body),
         })
     }
+}
+
+/// The body with the member `ts`, if only a property has its time. Subscribers and bridges with MQTT 3.1.1 get no properties.
+fn dated_body(content: &Content) -> Option<Bytes> {
+    let time = content.system_property("iothub-creation-time-utc")?;
+    let mut body = parse_object(&content.body).ok()?;
+    let is_time = |key: &String| ["ts", "time", "timestamp"].contains(&key.to_lowercase().as_str());
+    if body.keys().any(is_time) {
+        return None;
+    }
+    body.insert("ts".to_owned(), text(time));
+    Some(render_object(&body).into())
 }
 
 fn check_topic(topic: &str) -> Result<(), String> {

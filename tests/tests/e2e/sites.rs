@@ -10,12 +10,13 @@ use drover_chaos::net::proxy::{Passage, Proxy};
 use drover_chaos::ports::loopback;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
-use drover_tests::receivers::Postgres;
+use drover_tests::receivers::{Mosquitto, Postgres};
 use drover_tests::{needs, programs, until};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
-use crate::rules::{run, trucks};
+use crate::rules::run;
 
 /// Both sites have a device with this id, so its messages have the same shard and the same offsets.
 const PUMP: &str = "pump";
@@ -139,33 +140,37 @@ async fn two_sites_have_each_reading_once_and_at_its_time_after_a_line_was_cut()
     Ok(())
 }
 
-/// The value and the time of a device's latest reading of this name.
-async fn latest(nodes: &Nodes, device: &str, name: &str) -> Option<[Value; 2]> {
-    let all = run(nodes, 0, &format!("readings {device}")).await.ok()?;
-    let found = all.iter().find(|it| it["name"] == name)?;
-    Some([found["value"].clone(), found["time"].clone()])
-}
-
+#[needs("mosquitto", "mosquitto_pub")]
 #[tokio::test]
-async fn the_backlog_of_an_mqtt_route_keeps_its_times_at_another_hub() -> Result<()> {
-    let networks = [("modbus.networks", r#"["127.0.0.2"]"#)];
-    let (site, centre) = tokio::try_join!(Nodes::start_with(1, &networks), Nodes::start(1))?;
+async fn a_late_poll_has_its_time_at_another_broker() -> Result<()> {
+    let site = Nodes::start_with(1, &[("modbus.networks", r#"["127.0.0.2"]"#)]).await?;
     let machine = Machine::start(Ipv4Addr::new(127, 0, 0, 2).into()).await?;
     for (kind, document) in machine.definitions("plc") {
         site.drover(0, &["definitions", "put", kind, "plc", &document.to_string()]).await?;
     }
-    trucks(&site, 1).await?[0].send(r#"{"t":21.5}"#).await?;
-    until("a poll", async || latest(&site, "plc~unit", "read").await, Option::is_some).await;
-    machine.stop().await;
+    let latest = async || {
+        let all = run(&site, 0, "readings plc~unit").await.ok()?;
+        all.into_iter().find(|it| it["name"] == "read")
+    };
+    let poll = until("a poll", latest, Option::is_some).await.context("it has come")?;
 
-    let create = "mqtt users create north --publish north/# --device-topic north/{device}/#";
-    let user = run(&centre, 0, create).await?;
-    let password = user[0]["password"]["secret"].as_str().context("a password")?;
-    let to = format!("mqtt://north:{password}@{}/north/{{device}}", centre.mqtt(0));
-    site.drover(0, &["routes", "put", "centre", "--to", &to, "--from-beginning"]).await?;
-    for (device, copy, name) in [("plc~unit", "plc%7Eunit", "read"), ("truck-0", "truck-0", "t")] {
-        let both = async || (latest(&site, device, name).await, latest(&centre, copy, name).await);
-        until(device, both, |(sent, arrived)| sent.is_some() && sent == arrived).await;
+    let broker = Mosquitto::start().await?;
+    let mut reader = broker.subscribe("north/#", "%t %p %P").await?;
+    let to = broker.arguments("north/{device}");
+    let put = ["routes", "put", "centre", "--from-beginning"].into_iter();
+    site.drover(0, &put.chain(to.iter().map(String::as_str)).collect::<Vec<_>>()).await?;
+    loop {
+        let line = reader.says("north/plc~unit").await?;
+        let (payload, properties) = line.split_once(' ').context("the payload")?;
+        let body: Value = serde_json::from_str(payload)?;
+        if body["read"] == poll["value"] {
+            let time = body["ts"].as_str().context("a time")?;
+            let measured = poll["time"].as_str().context("a time")?;
+            let [sent, measured] = [time, measured].map(|it| OffsetDateTime::parse(it, &Rfc3339));
+            assert_eq!(sent?, measured?);
+            let property = format!("iothub-creation-time-utc:{time}");
+            assert!(properties.split(' ').any(|it| it == property), "{properties}");
+            return Ok(());
+        }
     }
-    Ok(())
 }
