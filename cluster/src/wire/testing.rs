@@ -258,10 +258,23 @@ fn import() -> impl Strategy<Value = Import> {
                 let (name, times) = ("t".to_owned(), LogTime::new(1)..LogTime::new(2));
                 let (below, above) = (Some(0.5), None);
                 let results = (offset.get() % 2 == 0).then(|| vec!["f".to_owned()]);
+                let spans = (offset.get() % 5 == 0).then(|| vec![times.clone()]);
+                let source = spans.as_ref().map(|_| ("a".parse().expect("a legal id"), offset));
+                let held = spans.clone();
                 let reason = (offset.get() % 3 == 0).then(|| "broken".to_owned());
                 Box::new((
                     corrections::Action::Undo(offset),
-                    corrections::Selection { name, times, below, above, results, reason },
+                    corrections::Selection {
+                        name,
+                        times,
+                        below,
+                        above,
+                        results,
+                        reason,
+                        held,
+                        source,
+                        spans,
+                    },
                 ))
             });
             Import { seen: ImportVersion { generation, imported }, messages, correction }

@@ -90,7 +90,8 @@ impl History for Service {
             request;
         let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
         let times = super::readings::times(from, until).map_err(status::of)?;
-        let selection = Selection { name, times, below, above, results, reason };
+        let selection =
+            Selection { name, times, below, above, results, reason, ..Selection::default() };
         corrected(Box::pin(self.cluster.delete_readings(&device, selection)).await)
     }
 
@@ -123,7 +124,7 @@ impl History for Service {
         let undone = all.undone();
         let listed = all.0.into_iter().filter(|it| !matches!(it.action, Action::Undo(_)));
         let corrections = listed.map(|it| {
-            let Selection { name, times, below, above, results, reason } = it.selection;
+            let Selection { name, times, below, above, results, reason, .. } = it.selection;
             let [time, from, until] =
                 [it.at, times.start, times.end].map(|at| Some(convert::timestamp(at)));
             let (set, undone) = (it.action == Action::Set, undone.contains(&it.offset));

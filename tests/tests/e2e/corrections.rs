@@ -266,6 +266,33 @@ async fn ranges_and_corrections_take_results_along_and_tell_every_reader_why() -
 }
 
 #[tokio::test]
+async fn a_deletion_leaves_a_marked_gap_in_the_assets_above_until_it_is_undone() -> Result<()> {
+    let mut site = Site::open(Nodes::start(1).await?).await?;
+    site.send("t", &[(60, 4.0), (120, 900.0), (180, 6.0)]).await?;
+    let kind =
+        json!({"every": "1h", "staleAfter": "30m", "readings": {"t": {"formula": "AVG(m.t)"}}});
+    site.run(&format!("types put mean {kind}")).await?;
+    let sums = "SELECT device, sum(value) FROM readings GROUP BY 1 ORDER BY 1";
+    for (name, member) in [("room", "pump"), ("site", "room")] {
+        let asset = json!({"type": "mean", "since": "4d", "inputs": {"m": [member]}});
+        site.run(&format!("assets put {name} {asset}")).await?;
+        let found = async || site.sql(sums).await.unwrap_or_default();
+        until("its past", found, |rows| rows.contains(&format!("{name},910"))).await;
+    }
+    let printed =
+        site.run("readings delete pump t --since @0 --until @240 --above 85 --reason wire").await?;
+    assert!(printed.ends_with("Also deleted the results of assets: room, site.\n"), "{printed}");
+    assert_eq!(site.sql(sums).await?, "pump,10 room,10 site,10");
+    let marked = "SELECT reason FROM readings_hourly WHERE device = 'site' AND NOT complete";
+    assert_eq!(site.sql(marked).await?, "t was deleted: a member's t was deleted: wire");
+    let number = site.column("readings corrections pump", "number").await?.remove(0);
+    site.run(&format!("readings undo pump {number}")).await?;
+    assert_eq!(site.sql(sums).await?, "pump,910 room,910 site,910");
+    assert_eq!(site.sql(marked).await?, "");
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_recipe_for_run_hours_holds_a_state_until_the_next_or_for_its_step() -> Result<()> {
     let mut site = Site::open(Nodes::start(1).await?).await?;
     site.send("running", &[(22 * 60, 1.0), (28 * 60, 0.0)]).await?;

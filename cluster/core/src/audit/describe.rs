@@ -175,7 +175,7 @@ fn of_import(import: &Import) -> (Category, &'static str, Object) {
             counted("messages", import.messages.len()),
         );
     };
-    let Selection { name, times, below, above, results, reason } = selection;
+    let Selection { name, times, below, above, results, reason, .. } = selection;
     let [from, until] = [times.start, times.end].map(|time| text(iso_time(time)));
     let mut detail = members([("name", text(name.clone())), ("from", from), ("until", until)]);
     for (key, bound) in [("below", below), ("above", above)] {

@@ -193,7 +193,7 @@ impl Formulas {
     }
 
     /// For each formula, whether it reads one of the marked [`Self::needs`], directly or through other formulas.
-    pub(crate) fn dependents(&self, needs: &[bool]) -> Vec<bool> {
+    pub fn dependents(&self, needs: &[bool]) -> Vec<bool> {
         self.readers(
             |name| matches!(name, Operand::Members(need, _) if needs.get(*need) == Some(&true)),
         )

@@ -8,12 +8,12 @@ use std::ops::Range;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::number;
 use super::omissions::{self, Cause, Observer};
 use super::rollup::{DAY_MS, HOUR_MS};
 use super::samples::Sample;
+use super::{Bucket, number};
 use crate::document::Value;
-use crate::ids::{GenerationId, LogTime, Offset};
+use crate::ids::{DeviceId, GenerationId, LogTime, Offset};
 use crate::message::StoredMessage;
 
 /// The system property that tells a reader which readings of a message are deleted. It is never stored.
@@ -24,6 +24,8 @@ pub const PERIOD_MS_MAX: u64 = 31 * DAY_MS;
 pub const CORRECTIONS_MAX: usize = 1_000;
 /// Each hour of rollups that a correction touches has its reason.
 pub const REASON_CHARACTERS_MAX: usize = 200;
+/// Limits the size of a correction.
+const SPANS_MAX: usize = 256;
 
 /// Some readings of one name.
 #[derive(Debug, Clone, Default, PartialEq, Encode, Decode)]
@@ -44,6 +46,15 @@ pub struct Selection {
     /// Every reader of those hours gets it.
     #[n(5)]
     pub reason: Option<String>,
+    /// If assets read it: the times in which they have computed from these readings. They ascend, and there is at least one.
+    #[n(6)]
+    pub held: Option<Vec<Range<LogTime>>>,
+    /// For the results of an asset: the member and its correction.
+    #[n(7)]
+    pub source: Option<(DeviceId, Offset)>,
+    /// With these, it has only those parts of its period.
+    #[n(8)]
+    pub spans: Option<Vec<Range<LogTime>>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -111,6 +122,16 @@ impl Selection {
         !self.has_bounds() || number.is_some_and(is_beyond)
     }
 
+    /// Whether a bucket of its name and period has a selected reading.
+    pub fn is_in(&self, bucket: &Bucket) -> bool {
+        let extremes = [bucket.numbers.least, bucket.numbers.greatest];
+        bucket.count > 0 && extremes.into_iter().any(|number| self.has_number(number))
+    }
+
+    fn periods(&self) -> &[Range<LogTime>] {
+        self.spans.as_deref().unwrap_or(std::slice::from_ref(&self.times))
+    }
+
     /// The whole hours that it touches.
     pub fn hours(&self) -> Range<LogTime> {
         let Range { start, end } = self.times;
@@ -129,7 +150,8 @@ impl Selection {
             return false;
         }
         let cause_of = |time: LogTime, value: &Value| {
-            (self.times.contains(&time) && self.has_number(number(value))).then(&cause)
+            let is_within = self.periods().iter().any(|it| it.contains(&time));
+            (is_within && self.has_number(number(value))).then(&cause)
         };
         let names = (self.name.as_str(), self.results.as_deref().unwrap_or_default());
         omissions::remove(samples, names, cause_of, observe)
@@ -211,13 +233,57 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// The value of [`PROPERTY`] for a message in which these selections hide readings.
-pub fn property(selections: &[&Selection]) -> String {
-    let written = selections.iter().map(|it| {
-        let (from_ms, until_ms) = (it.times.start.get(), it.times.end.get());
-        Written(it.name.clone(), from_ms, until_ms, it.below, it.above, it.results.clone())
-    });
-    let written: Vec<Written> = written.collect();
+/// The times in which a selected reading was the last one, for at most `stale_ms`. If they are too many, the closest are joined.
+///
+/// `parts` divide the period, and one that has a selected reading counts as a whole. `next`: the first reading after the period.
+pub fn held_spans(
+    selection: &Selection,
+    parts: &[Bucket],
+    mut next: Option<LogTime>,
+    stale_ms: u64,
+) -> Vec<Range<LogTime>> {
+    let mut spans = Vec::new();
+    for part in parts.iter().rev() {
+        let Some((first, last)) = part.times else { continue };
+        let stale = last.plus_ms(stale_ms);
+        spans.extend(selection.is_in(part).then_some(first..stale.min(next.unwrap_or(stale))));
+        next = Some(first);
+    }
+    spans.reverse();
+    let mut gap_ms = 0;
+    loop {
+        spans.dedup_by(|later, earlier| {
+            let is_close = later.start.since_ms(earlier.end) <= gap_ms;
+            if is_close {
+                earlier.end = later.end;
+            }
+            is_close
+        });
+        if spans.len() <= SPANS_MAX {
+            return spans;
+        }
+        gap_ms = 2 * gap_ms + 1_000;
+    }
+}
+
+/// The value of [`PROPERTY`] for a message in which these selections hide readings. `times`: those of its samples.
+pub fn property(selections: &[&Selection], times: &[LogTime]) -> String {
+    let mut written = Vec::new();
+    for it in selections {
+        for period in
+            it.periods().iter().filter(|period| times.iter().any(|at| period.contains(at)))
+        {
+            let (from_ms, until_ms) = (period.start.get(), period.end.get());
+            written.push(Written(
+                it.name.clone(),
+                from_ms,
+                until_ms,
+                it.below,
+                it.above,
+                it.results.clone(),
+            ));
+        }
+    }
     serde_json::json!(written).to_string()
 }
 
@@ -226,7 +292,33 @@ pub fn apply(property: &str, samples: &mut Vec<Sample>) {
     let all: Vec<Written> = crate::json::from_str(property).unwrap_or_default();
     for Written(name, from_ms, until_ms, below, above, results) in all {
         let times = LogTime::new(from_ms)..LogTime::new(until_ms);
-        let selection = Selection { name, times, below, above, results, reason: None };
+        let selection = Selection { name, times, below, above, results, ..Selection::default() };
         selection.remove_from(samples, Cause::default, &mut |_, _, _| {});
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::readings::{Buckets, Grid};
+
+    #[test]
+    fn a_deleted_reading_has_held_until_the_next_one_or_until_it_was_stale() {
+        let spans = |readings: &[(u64, i64)]| {
+            let (mut parts, grid) = (Buckets::default(), Grid::new(1).expect("not zero"));
+            for (at, value) in readings {
+                parts.add(grid, LogTime::new(*at), &Value::Integer(*value));
+            }
+            let selection = Selection { above: Some(1.0), ..Selection::default() };
+            let found = held_spans(&selection, &parts.into_vec(), None, 50);
+            found.into_iter().map(|it| it.start.get()..it.end.get()).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            spans(&[(0, 1), (10, 9), (20, 9), (30, 1), (40, 9), (200, 9)]),
+            [10..30, 40..90, 200..250]
+        );
+        let mut many: Vec<_> = (0..300).map(|it| (it * 100, 9)).collect();
+        many.push((900_000, 9));
+        assert_eq!(spans(&many), [0..29_950, 900_000..900_050]);
     }
 }

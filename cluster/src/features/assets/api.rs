@@ -11,7 +11,8 @@ use drover_core::definitions::{
 };
 use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
-use drover_core::query::Found;
+use drover_core::query::formula::Need;
+use drover_core::query::{Found, Segment};
 use drover_core::readings::corrections::Selection;
 use drover_core::readings::written;
 use tokio::time::{sleep, timeout};
@@ -117,6 +118,13 @@ fn readers(
     readers
 }
 
+/// An asset, and those of its readings that are computed from a reading of a member.
+pub(crate) struct Dependent {
+    pub(crate) id: DeviceId,
+    pub(crate) model: AssetType,
+    pub(crate) names: Vec<String>,
+}
+
 impl Cluster {
     /// The present members of an input, sorted. An id that it names need not exist. It fails if a condition matches more than
     /// 1,000 devices, or if a shard that it needs does not answer.
@@ -206,24 +214,41 @@ impl Cluster {
         self.definition(Kind::DeviceType, asset.kind.as_deref()?).ok()?.device_type()?.asset.clone()
     }
 
-    /// The assets above a device whose formulas read a name of a correction.
-    pub(crate) async fn assets_reading(
+    /// The assets that have a device as a member, and compute from a name of its correction.
+    pub(crate) async fn dependents(
         &self,
         device: &DeviceId,
         selection: &Selection,
-    ) -> Result<Vec<DeviceId>, Error> {
-        let mut all = self.applied()?.all_of(Kind::Asset);
-        all.retain(|it| {
-            it.asset().and_then(|asset| self.asset_type(asset)).is_some_and(|model| {
-                let mut needs = model.formulas.needs().iter();
-                needs.any(|need| selection.names().any(|name| name == need.reading))
-            })
-        });
+    ) -> Result<Vec<Dependent>, Error> {
+        let all = self.all_definitions(Kind::Asset);
         if all.is_empty() {
             return Ok(Vec::new());
         }
         let (_, found) = self.identities_in(self.shard_of(device)?, &[device.owner()]).await?;
-        Ok(at_length(|| readers(&all, &found)).into_values().flatten().collect())
+        let identity =
+            found.get(device).and_then(Option::as_ref).filter(|it| it.progress.is_none());
+        let row = identity.map(|it| Selector::row(device, &it.tags));
+        let has = |input: &AssetInput| {
+            input.ids().any(|id| id == device)
+                || input.selector().zip(row.as_ref()).is_some_and(|(it, row)| it.matches(row))
+        };
+        let dependent = |definition: &Arc<Definition>| {
+            let asset = definition.asset()?;
+            let model = self.asset_type(asset)?;
+            let is_read = |need: &Need| {
+                selection.names().any(|name| name == need.reading)
+                    && asset.inputs.get(&need.input).is_some_and(has)
+            };
+            let needs: Vec<_> = model.formulas.needs().iter().map(is_read).collect();
+            let results = model.formulas.names().zip(model.formulas.dependents(&needs));
+            let names: Vec<_> = results
+                .filter(|(_, depends)| *depends)
+                .map(|(name, _)| Segment::written(name).into_owned())
+                .collect();
+            let id = definition.name.parse().ok()?;
+            (!names.is_empty()).then_some(Dependent { id, model, names })
+        };
+        Ok(at_length(|| all.iter().filter_map(dependent).collect()))
     }
 
     /// The checks of a put that need devices: the name of an asset, and sums of counters. Other kinds pass.

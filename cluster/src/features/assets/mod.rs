@@ -1,6 +1,6 @@
 //! Assets: identities whose readings the hub computes from those of their members (decision 105).
 
-mod api;
+pub(crate) mod api;
 pub(super) mod reads;
 pub(crate) mod tasks;
 

@@ -35,7 +35,7 @@ pub struct Corrected {
     pub is_pending: bool,
     /// The readings of formulas that it covers too.
     pub results: Vec<String>,
-    /// The assets that compute from any of these readings. Their stored results stay.
+    /// The assets whose results it covers too.
     pub assets: Vec<DeviceId>,
 }
 
@@ -136,12 +136,12 @@ impl Cluster {
             let kind = self.type_if(device, |kind| kind.any_formulas().is_some()).await?;
             let formulas = kind.as_ref().and_then(|kind| kind.device_type()?.any_formulas());
             it.results = formulas.map(|all| all.results_of(&it.name));
+            it.held = Box::pin(self.held(device, &it)).await?;
         }
         it.results.take_if(|results| results.is_empty());
         Ok(it)
     }
 
-    /// `body`: the import that follows the correction.
     async fn correct(
         &self,
         device: &DeviceId,
@@ -149,10 +149,29 @@ impl Cluster {
         selection: Selection,
         body: Option<String>,
     ) -> Result<Corrected, Error> {
-        let is_selected = |it: &Bucket| {
-            let extremes = [it.numbers.least, it.numbers.greatest];
-            it.count > 0 && extremes.into_iter().any(|number| selection.has_number(number))
-        };
+        let mut done = Box::pin(self.correct_one(device, action, selection, body)).await?;
+        let mut id = if let Action::Undo(id) = action { Some(id) } else { done.id };
+        if id.is_none() {
+            // An earlier call may have ended before its assets.
+            let mut all = self.corrections(device).await?.0.into_iter();
+            let since = self.now().minus_ms(HOUR_MS);
+            id = all.rfind(|it| it.action == action && it.at >= since).map(|it| it.offset);
+        }
+        if let Some(id) = id {
+            done.assets = Box::pin(self.correct_assets(device, id)).await?;
+        }
+        Ok(done)
+    }
+
+    /// Leaves the assets alone. `body`: the import that follows the correction.
+    pub(super) async fn correct_one(
+        &self,
+        device: &DeviceId,
+        action: Action,
+        selection: Selection,
+        body: Option<String>,
+    ) -> Result<Corrected, Error> {
+        let is_selected = |it: &Bucket| selection.is_in(it);
         // With whole hours, the check does not depend on messages that may be gone.
         let may_delete = action == Action::Delete
             && self.hours_of(device, &selection, selection.hours()).await?.iter().any(is_selected);
@@ -162,7 +181,10 @@ impl Cluster {
             let (seen, all, is_lost) = self.read(shard, read.clone()).await?;
             let count = count(&self.hours_of(device, &selection, selection.times.clone()).await?);
             let is_needed = match action {
-                Action::Delete => may_delete && (count > 0 || is_lost),
+                // Another correction may hide those results now, and be undone later.
+                Action::Delete => {
+                    selection.source.is_some() || may_delete && (count > 0 || is_lost)
+                }
                 Action::Set => true,
                 Action::Undo(id) => !all.undone().contains(&id),
             };
@@ -198,8 +220,7 @@ impl Cluster {
         };
         let mut later = self.corrections(device).await?.0.into_iter().map(|it| it.offset);
         let id = later.find(|offset| Some(*offset) >= seen.imported);
-        let results = selection.results.clone().unwrap_or_default();
-        let assets = Box::pin(self.assets_reading(device, &selection)).await?;
+        let (results, assets) = (selection.results.clone().unwrap_or_default(), Vec::new());
         if !self.await_rollups(device, id).await {
             return Ok(Corrected { id, deleted: 0, is_pending: true, results, assets });
         }
@@ -236,7 +257,7 @@ fn count(buckets: &[Bucket]) -> u64 {
 /// The periods whose messages are needed to rebuild the hours of a correction.
 fn needed(action: Action, selection: &Selection) -> Vec<Range<LogTime>> {
     let (hours, times) = (selection.hours(), &selection.times);
-    if action != Action::Delete || selection.has_bounds() {
+    if action != Action::Delete || selection.has_bounds() || selection.spans.is_some() {
         return vec![hours];
     }
     let beside = [hours.start..times.start, times.end..hours.end];

@@ -1,6 +1,7 @@
 //! Readings: what devices measure, with its corrections, imports, positions, summaries and consumption.
 
 pub mod api;
+mod asset_corrections;
 pub mod consumption;
 pub mod corrections;
 pub mod imports;

@@ -87,9 +87,10 @@ pub(crate) fn mark(filter: &Filter<'_>, stored: &mut StoredMessage) {
     let _turn = parsing_turn(stored);
     let Ok(mut content) = Content::decode(stored.message.clone()) else { return };
     let mut samples = content.samples_with_repeats(stored.at, stored.source);
+    let times: Vec<_> = samples.iter().map(|sample| sample.time).collect();
     let applied = filter.hide(stored, &mut samples, &mut |_, _, _| {});
     if !applied.is_empty() {
-        let deleted = corrections::property(&applied);
+        let deleted = corrections::property(&applied, &times);
         content.system.push((corrections::PROPERTY.to_owned(), Some(deleted)));
         stored.message = content.encode();
     }

@@ -217,7 +217,7 @@ fn report_results(done: &CorrectionResult, out: &mut Output<'_>) -> Result<(), F
     }
     if !done.assets.is_empty() {
         let assets = done.assets.join(", ");
-        out.line(&format!("The stored results of assets stay. Correct those of {assets} too."))?;
+        out.line(&format!("Also deleted the results of assets: {assets}."))?;
     }
     Ok(())
 }

@@ -33,7 +33,7 @@
     if (number === undefined) throw new Error('no reading matches');
     done = pending ? 'Deleted. Hourly figures will follow.' : `Deleted ${counted(Number(deleted), 'reading')}.`;
     if (results.length) done += ` Also deleted their results: ${results.join(', ')}.`;
-    if (assets.length) done += ` The stored results of assets stay. Correct those of ${assets.join(', ')} too.`;
+    if (assets.length) done += ` Also deleted the results of assets: ${assets.join(', ')}.`;
     all.again();
     changed();
   }

@@ -50,7 +50,8 @@ impl Operation for Import {
 
     fn level(&self) -> FeatureLevel {
         let selection = self.correction.as_deref().map(|(_, selection)| selection);
-        let is_later = selection.is_some_and(|it| it.results.is_some() || it.reason.is_some());
+        let is_later = selection
+            .is_some_and(|it| it.results.is_some() || it.reason.is_some() || it.held.is_some());
         if is_later { FeatureLevel::THIRD } else { Self::LEVEL }
     }
 
