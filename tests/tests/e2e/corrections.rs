@@ -16,6 +16,7 @@ use crate::archive::SEALED_SOON;
 struct Site {
     nodes: Nodes,
     pump: Device,
+    key: String,
     midnight_s: u64,
     /// The node that commands go to.
     asked: usize,
@@ -25,7 +26,7 @@ impl Site {
     async fn open(nodes: Nodes) -> Result<Self> {
         let key = nodes.admin(0)?.create_device("pump").await?;
         let pump = Device::connect(nodes.mqtt(0), "pump", &key).await?;
-        Ok(Self { nodes, pump, midnight_s: (unix_s() / 86_400 - 2) * 86_400, asked: 0 })
+        Ok(Self { nodes, pump, key, midnight_s: (unix_s() / 86_400 - 2) * 86_400, asked: 0 })
     }
 
     /// In the words, `@90` is the time 90 minutes after the midnight.
@@ -155,6 +156,8 @@ async fn correct(nodes: Nodes, is_sealed: bool) -> Result<Site> {
 #[tokio::test]
 async fn all_readers_agree_after_each_correction_and_a_rename_keeps_booleans() -> Result<()> {
     let mut site = correct(Nodes::start(1).await?, false).await?;
+    // On a busy machine, the checks outlast the keep-alive time.
+    site.pump = Device::connect(site.nodes.mqtt(0), "pump", &site.key).await?;
     site.pump.send(&json!({ "ts": site.midnight_s, "on": true }).to_string()).await?;
     site.run("readings rename pump on state.on --since 70d").await?;
     assert_eq!(site.column("readings pump", "name").await?, ["other", "state.on", "t"]);
