@@ -6,7 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use drover_proto::admin::{
     GetHubRequest, ListPoliciesRequest, Permission, Policy, PutPolicyRequest,
 };
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::client::{Client, HubArguments, without_port};
 use super::grammar::{Common, about};
@@ -113,13 +113,12 @@ pub(super) async fn call(
             print(&client.call(ListPoliciesRequest {}).await?.policies, out)
         }
         Command::Put(put) => {
-            let permissions =
-                put.permissions.into_iter().map(|allowed| Permission::from(allowed).into());
+            let permissions = permissions(&client, &put).await?;
             let policy = Policy {
                 name: put.name,
                 primary_key: put.primary_key,
                 secondary_key: put.secondary_key,
-                permissions: permissions.collect(),
+                permissions,
                 scope: put.scope,
             };
             let policy = client.call(PutPolicyRequest { policy: Some(policy) }).await?;
@@ -149,6 +148,19 @@ pub(super) async fn call(
         Command::Common(Common::Delete { name, if_match }) => {
             definitions::delete(&client, "policy", name, if_match).await
         }
+    }
+}
+
+/// The permissions that a put names, or else those that the policy has.
+async fn permissions(client: &Client, put: &Put) -> Result<Vec<i32>, Failure> {
+    if !put.permissions.is_empty() {
+        return Ok(put.permissions.iter().map(|it| Permission::from(*it).into()).collect());
+    }
+    match get(&client.without_secrets(), &put.name).await {
+        Err(status) if status.code() == Code::NotFound => {
+            Err(Failure::Usage("a new policy needs --permissions".to_owned()))
+        }
+        found => Ok(found?.permissions),
     }
 }
 

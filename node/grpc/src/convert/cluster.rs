@@ -93,11 +93,11 @@ pub(crate) fn check_address(field: &str, address: &str) -> Result<(), Invalid> {
 
 /// The document of a policy. An absent scope is taken from `current`.
 pub(crate) fn policy(given: &admin::Policy, current: Option<&Policy>) -> Result<Object, Invalid> {
-    let named = given.permissions.iter().map(|permission| self::permission(*permission));
-    let permissions: BTreeSet<_> = match current {
-        Some(current) if given.permissions.is_empty() => current.permissions.clone(),
-        _ => named.collect::<Result<_, _>>()?,
-    };
+    let permissions: BTreeSet<_> = given
+        .permissions
+        .iter()
+        .map(|permission| self::permission(*permission))
+        .collect::<Result<_, _>>()?;
     let mut document = documents::members([
         ("permissions", Value::Array(permissions.iter().map(|it| text(it.name())).collect())),
         ("primaryKey", text(&given.primary_key)),
