@@ -43,7 +43,7 @@ pub fn check(schema: &MessageDescriptor, layout: Layout, mut encoded: &[u8]) -> 
     }
     let limit = BYTES_MAX >> 20;
     Err(format!(
-        "the decoded message is larger than {limit} MiB: send it in parts, with fewer items"
+        "the decoded message is larger than {limit} MiB: send fewer items, or send it in parts"
     ))
 }
 
