@@ -287,7 +287,6 @@ mod tests {
             "drover twins restore pump",
             "drover devices create pump --ca-signed --primary-key AAAA",
             "drover devices create pump --authority factory --thumbprint AA",
-            "drover policies put reader",
             "drover enrollments put pump --authority factory",
             "drover enrollments put line-1 --group --device-id pump",
         ] {

@@ -340,12 +340,7 @@ fn calls() -> Vec<Vec<u8>> {
     vec![
         call(
             "Commands/SendCommand",
-            admin::SendCommandRequest {
-                device_id: device_id(),
-                scheduled_for: from,
-                expiry,
-                ..Default::default()
-            },
+            admin::SendCommandRequest { device_id: device_id(), expiry, ..Default::default() },
         ),
         call(
             "Messages/ReadHistory",

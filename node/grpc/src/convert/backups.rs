@@ -53,12 +53,12 @@ mod tests {
     #[test]
     fn records_survive_their_message_and_those_of_no_snapshot_are_refused() {
         let records_of = |table| GroupRecords { table, keys: vec![vec![1]], values: vec![vec![2]] };
-        for table in 1..=17 {
+        for table in 1..=18 {
             let chunk = chunk(records_of(table)).expect("a table of snapshots");
             assert_eq!(records(chunk), records_of(table));
         }
         assert!(chunk(records_of(0)).is_err(), "the log");
-        assert!(chunk(records_of(18)).is_err(), "nothing");
+        assert!(chunk(records_of(19)).is_err(), "nothing");
         let uneven = GroupRecords { table: 1, keys: vec![vec![1]], values: Vec::new() };
         assert!(chunk(uneven).is_err());
     }
