@@ -21,6 +21,7 @@ mod incidents;
 mod input;
 mod modbus;
 mod noise;
+pub mod overload;
 mod pages;
 mod recovery;
 mod results;

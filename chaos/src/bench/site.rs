@@ -14,7 +14,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout};
 use super::cgroup::Quotas;
 use super::hub::{DEVICES, SHARDS};
 use super::input;
-use crate::load::field::{Counts, Failures, Will};
+use crate::load::field::{Counts, Failures, Habits, Resends, Will};
 use crate::load::processes::Processes;
 use crate::nodes::Nodes;
 use crate::peers::until_ok;
@@ -51,6 +51,8 @@ pub(super) enum Disturbance<'a> {
     Starved(&'a Quotas, f64),
     /// All devices reconnect at once.
     Reconnect,
+    /// An overload ends: the nodes lose their quotas.
+    Relieved(&'a Quotas),
 }
 
 pub(super) struct Recovery {
@@ -80,6 +82,8 @@ pub(super) struct Site {
     devices: Processes,
     count: usize,
     by_tls: bool,
+    /// Those of the devices. Set them before the first one starts.
+    pub(super) habits: Habits,
     /// The present state of the devices. Its failures add up since the start, or since the disturbance.
     total: Counts,
     /// The time of the last look, and the CPU times then.
@@ -104,6 +108,7 @@ impl Site {
             devices: Processes::default(),
             count: 0,
             by_tls,
+            habits: Habits { every: EVERY, resends: Resends::All },
             total: Counts::default(),
             window: VecDeque::new(),
             clock,
@@ -115,13 +120,15 @@ impl Site {
     /// Registers and connects devices until there are `count`. Returns when the rules and the route have caught up with them.
     pub(super) async fn grow_to(&mut self, count: usize) -> anyhow::Result<()> {
         let (nodes, numbers) = (&self.nodes, self.count..count);
-        let (fleet, ca_file) = if self.by_tls {
+        let (fleet, ca_file) = if self.habits.resends == Resends::ByHttps {
+            (nodes.fleet_https(DEVICES)?, Some(nodes.ca_file()?))
+        } else if self.by_tls {
             (nodes.fleet_tls(DEVICES)?, Some(nodes.ca_file()?))
         } else {
             (nodes.fleet(DEVICES), None)
         };
         nodes.admin().create_with_twins(&fleet, numbers.clone(), input::twin).await?;
-        self.devices.add(&fleet, ca_file.as_deref(), numbers, EVERY)?;
+        self.devices.add(&fleet, ca_file.as_deref(), numbers, self.habits)?;
         self.count = count;
         self.begin(&format!("{count} devices connect")).await?;
         loop {
@@ -149,25 +156,52 @@ impl Site {
 
     /// Watches until each device has sent a sample. Returns the cores that each node has used. Fails if the hub is then not normal.
     pub(super) async fn watch(&mut self, title: &str) -> anyhow::Result<Vec<f64>> {
+        let cores = self.cores_if_normal(title).await?;
+        cores.context("the hub is not normal, although nothing has disturbed it")
+    }
+
+    pub(super) async fn cores_if_normal(
+        &mut self,
+        title: &str,
+    ) -> anyhow::Result<Option<Vec<f64>>> {
         self.begin(title).await?;
         let ((begun, before), mut is_normal) = (self.looked.clone(), false);
         while begun.elapsed() < EVERY {
             self.clock.tick().await;
             is_normal = self.judge().await?;
         }
-        ensure!(is_normal, "the hub is not normal, although nothing has disturbed it");
         let used = self.looked.1.iter().zip(before).take(self.nodes.count());
         let elapsed = begun.elapsed();
-        Ok(used.map(|(now, before)| now.saturating_sub(before).div_duration_f64(elapsed)).collect())
+        let cores = used.map(|(now, before)| now.saturating_sub(before).div_duration_f64(elapsed));
+        Ok(is_normal.then(|| cores.collect()))
+    }
+
+    /// The samples that the devices take in a second.
+    pub(super) fn offer(&self) -> f64 {
+        self.count as f64 / self.habits.every.as_secs_f64()
+    }
+
+    /// Watches for some time, normal or not. Returns the acknowledgements a second.
+    pub(super) async fn endure(&mut self, title: &str, time: Duration) -> anyhow::Result<f64> {
+        self.begin(title).await?;
+        let mut acked = 0;
+        while self.timeline.0.elapsed() < time {
+            self.clock.tick().await;
+            self.judge().await?;
+            acked += self.window.back().map_or(0, |look| look.latencies_us.len());
+        }
+        Ok(acked as f64 / self.timeline.0.elapsed().as_secs_f64())
     }
 
     pub(super) async fn recover(&mut self, from: Disturbance<'_>) -> anyhow::Result<Recovery> {
-        let leader = self.busiest_leader().await?;
+        let has_victim = matches!(from, Disturbance::Killed | Disturbance::Paused);
+        let leader = if has_victim { self.busiest_leader().await? } else { 0 };
         let (title, victim, length_s) = match from {
             Disturbance::Killed => (format!("node {} is killed", leader + 1), Some(leader), 1),
             Disturbance::Paused => (format!("node {} is paused", leader + 1), Some(leader), 5),
             Disturbance::Starved(..) => ("the nodes are starved".to_owned(), None, 20),
             Disturbance::Reconnect => ("all devices reconnect".to_owned(), None, 0),
+            Disturbance::Relieved(_) => ("the CPU returns".to_owned(), None, 0),
         };
         self.begin(&title).await?;
         self.total.failures.clear();
@@ -202,6 +236,7 @@ impl Site {
             (Disturbance::Starved(quotas, cores), true) => quotas.set(cores / 10.0),
             (Disturbance::Starved(quotas, cores), false) => quotas.set(cores),
             (Disturbance::Reconnect, _) => self.ask(on).await.map(|look| self.remember(look)),
+            (Disturbance::Relieved(quotas), _) => quotas.lift(),
         }
     }
 
@@ -225,20 +260,26 @@ impl Site {
     pub(super) async fn false_wills(&mut self) -> anyhow::Result<usize> {
         self.look().await?;
         self.devices = Processes::default();
-        let mut unseen: BTreeSet<Will> = self.total.revoked.iter().copied().collect();
-        let revoked = unseen.len();
+        let stored = self.wills().await?;
+        Ok(BTreeSet::from_iter(&self.total.revoked)
+            .into_iter()
+            .filter(|it| stored.contains(it))
+            .count())
+    }
+
+    /// All stored wills.
+    pub(super) async fn wills(&self) -> anyhow::Result<BTreeSet<Will>> {
+        let mut stored = BTreeSet::new();
         for shard in 0..SHARDS {
             until_ok("the wills are read", COUNTED_MAX, async || {
                 let read = self.nodes.admin().each_message(0, shard, u64::MAX, |message| {
-                    if let Ok(will) = serde_json::from_slice::<Will>(&message.body) {
-                        unseen.remove(&will);
-                    }
+                    stored.extend(serde_json::from_slice::<Will>(&message.body).ok());
                 });
                 read.await
             })
             .await?;
         }
-        Ok(revoked - unseen.len())
+        Ok(stored)
     }
 
     /// The failures at all nodes since the start, or since the disturbance.
@@ -291,7 +332,7 @@ impl Site {
         self.remember(look);
         let elapsed: Duration = self.window.iter().map(|look| look.elapsed).sum();
         let acked: usize = self.window.iter().map(|look| look.latencies_us.len()).sum();
-        let offer = self.count as f64 / EVERY.as_secs_f64();
+        let offer = self.offer();
         let share = acked as f64 / elapsed.as_secs_f64() / offer;
         let Counts { online, waiting, .. } = self.total;
         let is_normal = online as f64 >= ONLINE_MIN * self.count as f64

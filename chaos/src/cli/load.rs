@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
 use drover_chaos::fleet::{Credentials, Fleet};
-use drover_chaos::load::field::Field;
+use drover_chaos::load::field::{Field, Habits};
 use drover_chaos::load::{Kind, Payload, closed, idle, open, processes};
 use drover_chaos::mqtt::link::Tls;
 use tokio::time::sleep;
@@ -28,9 +28,8 @@ pub(super) struct Load {
     /// Requests a second over all connections: makes it an open loop.
     #[arg(long)]
     rate: Option<u32>,
-    /// Seconds between two messages of a device (field).
-    #[arg(long, default_value_t = 24.0)]
-    every: f64,
+    #[command(flatten)]
+    habits: Habits,
     /// Number of the first device (field).
     #[arg(long, default_value_t = 0)]
     first: usize,
@@ -118,7 +117,7 @@ impl Load {
             What::Reported => Kind::Reported,
             What::Field => {
                 let numbers = self.first..self.first + self.connections;
-                let field = Field::start(&fleet, numbers, Duration::from_secs_f64(self.every));
+                let field = Field::start(&fleet, numbers, self.habits);
                 return processes::serve(&field).await;
             }
             What::Idle | What::Storm => {

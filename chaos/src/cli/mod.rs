@@ -5,6 +5,8 @@ mod bench;
 mod kill;
 mod load;
 #[cfg(feature = "sim")]
+mod overload;
+#[cfg(feature = "sim")]
 mod run;
 #[cfg(feature = "sim")]
 mod sim;
@@ -29,6 +31,9 @@ enum Job {
     /// Run the benchmarks beside mosquitto, NATS, etcd and PostgreSQL, and write their tables.
     #[cfg(feature = "sim")]
     Bench(bench::Bench),
+    /// Offer a cluster with CPU quotas a multiple of its capacity, and measure what it still acknowledges.
+    #[cfg(feature = "sim")]
+    Overload(overload::Overload),
     /// Kill nodes of a cluster while devices send, and check what was kept.
     Kill(kill::Kill),
     /// Put a cluster under faults drawn from a seed: networks, disks, power, clocks; and check what was kept.
@@ -48,6 +53,8 @@ impl Command {
             Job::Load(load) => load.run().await,
             #[cfg(feature = "sim")]
             Job::Bench(bench) => bench.run().await,
+            #[cfg(feature = "sim")]
+            Job::Overload(overload) => overload.run().await,
             Job::Kill(kill) => kill.run().await,
             #[cfg(feature = "sim")]
             Job::Run(run) => run.run().await,

@@ -1,10 +1,11 @@
 //! Devices as they behave in the field: they subscribe, ping, leave wills, give up on a slow hub, and resend what they have kept.
 //!
-//! A device takes a sample at a fixed interval, even while it is offline, and keeps the last ten. It sends all ten after each
+//! A device takes a sample at a fixed interval, even while it is offline, and keeps the last ten. It sends them after each
 //! CONNACK. [`super::processes`] runs more of these devices than one process has open files for.
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::error::Elapsed;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Payload, Sensor, payload};
+use super::{Payload, Sensor, https, payload};
 use crate::fleet::Fleet;
 use crate::mqtt::codec::{self, Packet};
 use crate::mqtt::link::{CONNECT_TIMEOUT, Link, Tls};
@@ -42,6 +43,27 @@ const PING: u16 = 0;
 const SUBSCRIBE: u16 = u16::MAX;
 /// Its multiples spread any range of devices evenly over the interval.
 const GOLDEN_RATIO: f64 = 0.618_033_988_749_895;
+
+/// How the devices of a fleet send.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct Habits {
+    /// The time between two samples of a device (field).
+    #[arg(long, default_value = "24s", value_parser = humantime::parse_duration)]
+    pub every: Duration,
+    /// What a device sends when it has connected (field).
+    #[arg(long, value_enum, default_value = "all")]
+    pub resends: Resends,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Resends {
+    /// All samples that it has kept.
+    All,
+    /// The samples without an acknowledgement.
+    Unacknowledged,
+    /// The same over HTTPS, with one request for each sample.
+    ByHttps,
+}
 
 /// The body of a will. It names the connection that has left it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -111,12 +133,12 @@ pub struct Field {
 }
 
 impl Field {
-    /// Starts the devices `numbers` of a hub. Each takes a sample `every` so often, and has ten from before its start.
-    pub fn start(fleet: &Fleet, numbers: Range<usize>, every: Duration) -> Self {
+    /// Starts the devices `numbers` of a hub. One that resends all samples has ten from before its start.
+    pub fn start(fleet: &Fleet, numbers: Range<usize>, habits: Habits) -> Self {
         let tls = fleet.tls.as_ref().map(Tls::without_resumption);
         let shared = Arc::new(Shared {
             fleet: Fleet { tls, ..fleet.clone() },
-            every,
+            habits,
             begun: Instant::now(),
             starts: Semaphore::new(STARTS),
             reconnect: watch::Sender::new(()),
@@ -140,7 +162,7 @@ impl Field {
 
 struct Shared {
     fleet: Fleet,
-    every: Duration,
+    habits: Habits,
     begun: Instant,
     starts: Semaphore,
     reconnect: watch::Sender<()>,
@@ -164,7 +186,11 @@ impl Shared {
                     let in_time = ended.drain(..).filter(|(_, at)| at.elapsed() <= GRACE);
                     self.counts.lock().revoked.extend(in_time.map(|(will, _)| will));
                     self.counts.lock().online += 1;
-                    let end = device.talk(link).await.unwrap_or(End::Closed);
+                    let end = match link {
+                        Line::Mqtt(link) => device.talk(link).await,
+                        Line::Https(connection) => Box::pin(device.post(connection)).await,
+                    };
+                    let end = end.unwrap_or(End::Closed);
                     self.counts.lock().online -= 1;
                     end
                 }
@@ -184,11 +210,15 @@ impl Shared {
         node: usize,
         will: Option<Will>,
         pause: Duration,
-    ) -> anyhow::Result<Link> {
+    ) -> anyhow::Result<Line> {
         sleep(pause).await;
+        let (fleet, address) = (&self.fleet, self.fleet.addresses[node]);
+        if self.habits.resends == Resends::ByHttps {
+            let connection = timeout(PATIENCE, https::Connection::open(fleet, number, address));
+            return Ok(Line::Https(Box::new(connection.await??)));
+        }
         let body = will.as_ref().map(serde_json::to_vec).transpose()?;
-        let address = self.fleet.addresses[node];
-        self.fleet.connect_with(number, address, KEEP_ALIVE_S, body.as_deref()).await
+        fleet.connect_with(number, address, KEEP_ALIVE_S, body.as_deref()).await.map(Line::Mqtt)
     }
 
     fn count(&self, node: usize, end: End) {
@@ -201,6 +231,11 @@ impl Shared {
             End::Left => {}
         }
     }
+}
+
+enum Line {
+    Mqtt(Link),
+    Https(Box<https::Connection>),
 }
 
 fn next_pause(back_off: &mut Duration) -> Duration {
@@ -238,12 +273,14 @@ struct Device<'a> {
 
 impl<'a> Device<'a> {
     fn new(shared: &'a Shared, number: usize, start: Option<SemaphorePermit<'a>>) -> Self {
-        let (every, now, clock) = (shared.every, Instant::now(), payload::now().get());
+        let Habits { every, resends } = shared.habits;
+        let (now, clock) = (Instant::now(), payload::now().get());
         let turns = (now - shared.begun).div_duration_f64(every);
         let ahead = every.mul_f64((number as f64 * GOLDEN_RATIO - turns).rem_euclid(1.0));
         let (sensor, samples) = (Sensor::new(Payload::WithTime, number), VecDeque::new());
         let mut device = Self { shared, number, sensor, samples, due: now + ahead, start };
-        for back in (1..=KEPT).rev() {
+        let kept = if resends == Resends::All { KEPT } else { 1 };
+        for back in (1..=kept).rev() {
             let age = (every * back).saturating_sub(ahead);
             device.keep(LogTime::new(clock - age.as_millis() as u64), now);
         }
@@ -263,7 +300,7 @@ impl<'a> Device<'a> {
 
     fn sample(&mut self) {
         self.keep(payload::now(), self.due);
-        self.due += self.shared.every;
+        self.due += self.shared.habits.every;
     }
 
     async fn sample_during<T>(&mut self, mut work: impl Future<Output = T> + Unpin) -> T {
@@ -277,12 +314,13 @@ impl<'a> Device<'a> {
 
     /// Runs one connection. Fails if the hub ends it.
     async fn talk(&mut self, mut link: Link) -> anyhow::Result<End> {
-        let Shared { fleet, every, reconnect, .. } = self.shared;
+        let Shared { fleet, habits: Habits { every, resends }, reconnect, .. } = self.shared;
         let (topic, mut reconnect) = (fleet.topic(self.number), reconnect.subscribe());
         let commands = format!("devices/{}/messages/devicebound/#", fleet.id(self.number));
         codec::put_subscribe(&mut link.out, SUBSCRIBE, &commands, 1);
         // The packets without an answer, and when each was sent.
         let mut open = VecDeque::from([(SUBSCRIBE, Instant::now())]);
+        self.samples.retain(|it| *resends == Resends::All || it.waits_since.is_some());
         let (mut unsent, ping_every) = (self.samples.len(), every.mul_f64(SAMPLES_PER_PING));
         let mut ping = Instant::now() + ping_every;
         loop {
@@ -318,6 +356,22 @@ impl<'a> Device<'a> {
         }
     }
 
+    /// Runs one connection of HTTPS. Fails if the hub ends it, or refuses a request.
+    async fn post(&mut self, mut connection: Box<https::Connection>) -> anyhow::Result<End> {
+        loop {
+            while let Some(sample) = self.samples.iter().find(|it| it.waits_since.is_some()) {
+                let (id, body) = (sample.id, sample.body.clone());
+                let request = pin!(timeout(PATIENCE, connection.send(&body)));
+                let Ok(sent) = self.sample_during(request).await else { return Ok(End::GivenUp) };
+                sent?;
+                self.acknowledge(id);
+            }
+            self.start = None;
+            sleep_until(self.due).await;
+            self.sample();
+        }
+    }
+
     fn receive(
         &mut self,
         packet: Packet,
@@ -344,12 +398,16 @@ impl<'a> Device<'a> {
         if open.is_empty() {
             self.start = None;
         }
+        self.acknowledge(id);
+        Ok(())
+    }
+
+    fn acknowledge(&mut self, id: u16) {
         let sample = self.samples.iter_mut().find(|sample| sample.id == id);
         if let Some(taken) = sample.and_then(|sample| sample.waits_since.take()) {
             let mut counts = self.shared.counts.lock();
             counts.waiting -= 1;
             counts.latencies_us.push(taken.elapsed().as_micros() as u64);
         }
-        Ok(())
     }
 }

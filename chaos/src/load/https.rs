@@ -1,5 +1,6 @@
 //! Telemetry by single requests: each connection is kept, and has one request in flight.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -13,7 +14,6 @@ use tokio_rustls::client::TlsStream;
 use super::report::{Report, Tally};
 use super::{Payload, Sensor};
 use crate::fleet::{Credentials, Fleet};
-use crate::mqtt::link::Tls;
 use crate::sas;
 
 /// Load before the measurement, while caches fill and leaders settle.
@@ -21,13 +21,18 @@ const WARM_UP: Duration = Duration::from_secs(1);
 
 /// Runs the devices 0 to `connections` of `fleet`, whose addresses are those of HTTPS.
 pub async fn run(fleet: &Fleet, connections: usize, duration: Duration) -> anyhow::Result<Report> {
-    let tls = fleet.tls.as_ref().context("devices use HTTPS by TLS only")?;
     // Handshakes and first logins are not measured, however long they take.
-    let connect = async |number| Connection::open(fleet, tls, number).await;
+    let connect = async |number: usize| {
+        let address = fleet.addresses[number % fleet.addresses.len()];
+        let mut connection = Connection::open(fleet, number, address).await?;
+        let mut sensor = Sensor::new(Payload::default(), number);
+        connection.send(sensor.next_body()).await?;
+        anyhow::Ok((connection, sensor))
+    };
     let connections = try_join_all((0..connections).map(connect)).await?;
     let from = Instant::now() + WARM_UP;
-    let mut tasks: JoinSet<_> =
-        connections.into_iter().map(|connection| connection.run(from, from + duration)).collect();
+    let run = |(it, sensor): (Connection, Sensor)| it.run(sensor, from, from + duration);
+    let mut tasks: JoinSet<_> = connections.into_iter().map(run).collect();
     let (mut total, mut failed) = (Tally::new(), Vec::new());
     while let Some(joined) = tasks.join_next().await {
         match joined.context("a connection's task panicked")? {
@@ -51,28 +56,32 @@ fn head(fleet: &Fleet, number: usize) -> anyhow::Result<String> {
     ))
 }
 
-struct Connection {
+pub(super) struct Connection {
     stream: BufReader<TlsStream<TcpStream>>,
     head: String,
-    sensor: Sensor,
 }
 
 impl Connection {
-    async fn open(fleet: &Fleet, tls: &Tls, number: usize) -> anyhow::Result<Self> {
-        let address = fleet.addresses[number % fleet.addresses.len()];
-        let stream = BufReader::new(tls.connect(address).await?);
-        let sensor = Sensor::new(Payload::default(), number);
-        let mut connection = Self { stream, head: head(fleet, number)?, sensor };
-        connection.send().await?;
-        Ok(connection)
+    pub(super) async fn open(
+        fleet: &Fleet,
+        number: usize,
+        address: SocketAddr,
+    ) -> anyhow::Result<Self> {
+        let tls = fleet.tls.as_ref().context("devices use HTTPS by TLS only")?;
+        Ok(Self { stream: BufReader::new(tls.connect(address).await?), head: head(fleet, number)? })
     }
 
     /// Counts the requests that are answered between the two times, as the MQTT load does.
-    async fn run(mut self, from: Instant, until: Instant) -> anyhow::Result<Tally> {
+    async fn run(
+        mut self,
+        mut sensor: Sensor,
+        from: Instant,
+        until: Instant,
+    ) -> anyhow::Result<Tally> {
         let mut tally = Tally::new();
         loop {
             let begun = Instant::now();
-            self.send().await?;
+            self.send(sensor.next_body()).await?;
             let now = Instant::now();
             if now >= until {
                 return Ok(tally);
@@ -83,9 +92,8 @@ impl Connection {
         }
     }
 
-    async fn send(&mut self) -> anyhow::Result<()> {
-        let Self { stream, head, sensor } = self;
-        let body = sensor.next_body();
+    pub(super) async fn send(&mut self, body: &[u8]) -> anyhow::Result<()> {
+        let Self { stream, head } = self;
         let head = format!("{head}Content-Length: {}\r\n\r\n", body.len());
         stream.write_all(&[head.as_bytes(), body].concat()).await?;
         stream.flush().await?;

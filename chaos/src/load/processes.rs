@@ -9,11 +9,12 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
-use super::field::{Counts, Field};
+use super::field::{Counts, Field, Habits};
 use crate::fleet::{Credentials, Fleet};
 use crate::process::own_cpu;
 
@@ -39,16 +40,18 @@ impl Processes {
         fleet: &Fleet,
         ca_file: Option<&Path>,
         numbers: Range<usize>,
-        every: Duration,
+        habits: Habits,
     ) -> anyhow::Result<()> {
         let Credentials::Sas { host, key } = &fleet.credentials else {
             bail!("child processes need devices with keys");
         };
         let addresses: Vec<String> = fleet.addresses.iter().map(ToString::to_string).collect();
+        let resends = habits.resends.to_possible_value().context("a hidden value")?;
         for first in numbers.clone().step_by(DEVICES_PER_PROCESS) {
             let count = DEVICES_PER_PROCESS.min(numbers.end - first);
             let mut child = Command::new(std::env::current_exe()?)
-                .args(["load", "field", "--every", &every.as_secs_f64().to_string()])
+                .args(["load", "field", "--resends", resends.get_name()])
+                .args(["--every", &humantime::format_duration(habits.every).to_string()])
                 .args(["--addresses", &addresses.join(","), "--client-id", &fleet.client_id])
                 .args(["--host", host, "--sas-key", key])
                 .args(["--first", &first.to_string(), "--connections", &count.to_string()])

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use drover_chaos::load::field::{Counts, Failures, Field, Will};
+use drover_chaos::load::field::{Counts, Failures, Field, Habits, Resends, Will};
 use drover_chaos::load::{Kind, closed};
 use drover_chaos::nodes::{Nodes, Shape};
 use drover_chaos::peers::until_ok;
@@ -34,7 +34,8 @@ async fn the_devices_of_the_benchmarks_come_back_after_a_kill_and_leave_wills() 
     let mut nodes = Nodes::start(&Shape { nodes: 1, shards: 1, groups: None }).await?;
     let (fleet, patience) = (nodes.fleet("field-{n}"), Duration::from_mins(1));
     nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
-    let field = Field::start(&fleet, 0..DEVICES, Duration::from_millis(100));
+    let habits = Habits { every: Duration::from_millis(100), resends: Resends::All };
+    let field = Field::start(&fleet, 0..DEVICES, habits);
     let mut seen = Counts::default();
     let mut until_served = async |closed: u64| {
         seen.latencies_us.clear();
