@@ -167,13 +167,14 @@ async fn later_values_of_an_asset_lack_a_deleted_reading() {
     let selection = Selection { name, times, ..Selection::default() };
     let done = Box::pin(cluster.delete_readings(&id("b"), selection)).await.expect("deleted");
     assert_eq!(last_sum().await, "4");
-    let has_spike = async || {
-        let all = cluster.readings(&id("hall"), "p", from..cluster.now(), None, 1_000).await;
+    let has_spike = async |name: &str| {
+        let all = cluster.readings(&id(name), "p", from..cluster.now(), None, 1_000).await;
         all.expect("listed").0.iter().any(|it| render_value(&it.value) == "902")
     };
-    assert_eq!((done.assets, has_spike().await), (vec![id("hall")], false));
+    assert_eq!(done.assets, [id("hall"), id("site")]);
+    assert!(!has_spike("hall").await && !has_spike("site").await);
     Box::pin(cluster.undo_correction(&id("b"), done.id.expect("made"))).await.expect("undone");
-    assert!(has_spike().await);
+    assert!(has_spike("hall").await);
 }
 
 #[tokio::test(start_paused = true)]
