@@ -102,6 +102,9 @@ pub(crate) fn spare_asset(subject: &Subject<'_>, change: &DeviceChange) -> Resul
         let given = update.tags.as_ref().and_then(|tags| tags.get(DeviceType::TAG));
         (given.is_some() || update.mode == TwinUpdate::Replace)
             && given.and_then(Value::as_text) != asset.kind.as_deref()
+    } else if let D::Import(import) = change {
+        // Its results follow the corrections of its members.
+        import.correction.as_deref().is_none_or(|(_, selection)| selection.source.is_none())
     } else {
         matches!(
             change,
@@ -109,7 +112,6 @@ pub(crate) fn spare_asset(subject: &Subject<'_>, change: &DeviceChange) -> Resul
                 | D::Supplement(_)
                 | D::Delete(_)
                 | D::Undelete(_)
-                | D::Import(_)
                 | D::SendCommand(_)
                 | D::Provision(_)
                 | D::AssignElsewhere(_)
