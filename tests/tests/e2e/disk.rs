@@ -228,7 +228,8 @@ async fn a_node_starts_with_a_torn_log_unless_it_has_acknowledged_the_lost_part(
     let mut bytes = fs::read(&log)?;
 
     let mut lossy = bytes.clone();
-    lossy[bytes.len() / PAGE / 2 * PAGE..].fill(0);
+    // Zeros from the start of a block would be a log that is too short, and not a torn one.
+    lossy[bytes.len() / PAGE / 2 * PAGE - PAGE / 2..].fill(0);
     fs::write(&log, &lossy)?;
     nodes.restart(0)?;
     assert_eq!(nodes.wait_for_end(0)?, Some(STORAGE_FAILED), "{}", nodes.log(0));
