@@ -88,6 +88,22 @@ impl Life {
         self.history.periods(&self.twin.tags)
     }
 
+    /// The tags of a time, if they match. A type describes the device itself, so the last one also covers the time of a former one.
+    fn selected(&self, query: &Query, tags: Object) -> Result<Option<Object>, OverBudget> {
+        let (last, mut retyped) = (self.twin.tags.get(DeviceType::TAG), None);
+        if let Some(last) =
+            last.filter(|it| tags.get(DeviceType::TAG).is_some_and(|then| then != *it))
+        {
+            retyped.insert(tags.clone()).insert(DeviceType::TAG.to_owned(), last.clone());
+        }
+        for tags in retyped.into_iter().chain([tags]) {
+            if self.matches(query, &tags)? {
+                return Ok(Some(tags));
+            }
+        }
+        Ok(None)
+    }
+
     /// A device that was replaced or deleted is taken as enabled, so that it stays in its selections.
     fn matches(&self, query: &Query, tags: &Object) -> Result<bool, OverBudget> {
         let is_retired = self.history.deleted.is_some() || self.twin.tags.contains_key(REPLACED_BY);
@@ -136,8 +152,8 @@ impl Selection<'_> {
                 period.times.start.max(self.times.start)..period.times.end.min(self.times.end);
             let mut tags = Object::clone(&period.tags);
             tags.remove(REPLACED_BY);
-            if !times.is_empty() && life.matches(self.query, &tags)? {
-                periods.push((times, tags));
+            if !times.is_empty() {
+                periods.extend(life.selected(self.query, tags)?.map(|tags| (times, tags)));
             }
         }
         let named = Some(DeviceType::named_in(&life.twin.tags)).filter(|it| !it.is_empty());
