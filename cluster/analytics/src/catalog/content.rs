@@ -181,7 +181,7 @@ fn column(
         "data_type": if kind.element == 0 { kind.sql_name.as_str() } else { "ARRAY" },
         "character_octet_length": matches!(kind.name.as_str(), "text" | "varchar").then_some(1 << 30),
         "numeric_precision": precision, "numeric_precision_radix": precision.map(|_| 2), "numeric_scale": scale,
-        "datetime_precision": (kind.category == "D").then_some(6), "udt_catalog": DATABASE,
+        "datetime_precision": matches!(kind.category, "D" | "T").then_some(6), "udt_catalog": DATABASE,
         "udt_schema": PG_CATALOG, "udt_name": kind.name, "dtd_identifier": number.to_string(),
         "is_self_referencing": "NO", "is_identity": "NO", "identity_cycle": "NO", "is_generated": "NEVER",
         "is_updatable": "NO" })
