@@ -88,6 +88,7 @@ OWN = {
     "Registrations": {"group": "line"},
     "Sessions": {"id": None, "digest": SHA256},
     "Sql": {"statement": "SELECT 1"},
+    "Twins/ReplaceTwin": {"since": None},
     "Types/PreviewRegisters": [
         {"document": compact(REGISTERS), "device_id": "plc", "unit_id": 1},
         {"document": compact({"modbus": {"base": 0, "registers": {"run": {"coil": 0}}}}), "unit_id": 1},
