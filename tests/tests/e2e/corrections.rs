@@ -275,7 +275,7 @@ async fn a_deletion_leaves_a_marked_gap_in_the_assets_above_until_it_is_undone()
     let kind =
         json!({"every": "1h", "staleAfter": "30m", "readings": {"t": {"formula": "AVG(m.t)"}}});
     site.run(&format!("types put mean {kind}")).await?;
-    let sums = "SELECT device, sum(value) FROM readings GROUP BY 1 ORDER BY 1";
+    let sums = "SELECT device, sum(value) FROM readings WHERE name = 't' GROUP BY 1 ORDER BY 1";
     for (name, member) in [("room", "pump"), ("site", "room")] {
         let asset = json!({"type": "mean", "since": "4d", "inputs": {"m": [member]}});
         site.run(&format!("assets put {name} {asset}")).await?;

@@ -93,7 +93,7 @@ fn a_rule_that_reads_only_properties_skips_a_message_with_a_hidden_time() {
             // A rule that acts needs the times in the body anyway.
             let rule =
                 super::defined(1, &format!(r#"{{"when":"$properties.level = 'high'"{owner}}}"#));
-            let mut alarming = self::shard("true", owner);
+            let mut alarming = self::shard("u > 1", owner);
             alarming.send(0, r#"{"u":1}"#);
             alarming.engine = Engine::new([rule], false, |_, _| None);
             alarming.set_history_cutoff(1_000);
