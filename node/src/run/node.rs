@@ -17,6 +17,7 @@ use drover_cluster::peers::tls::TlsNetwork;
 use drover_cluster::peers::{IncomingQueue, Peers, PeersConfig};
 use drover_cluster::raft::groups::Timing;
 use drover_cluster::raft::log_retention::LogRetention;
+use drover_cluster::storage::Storage as _;
 use drover_cluster::storage::series::segments::plan::Sealing;
 use drover_cluster::{Cluster, config as cluster_config, storage};
 use drover_core::ids::{NodeId, StoreId};
@@ -177,6 +178,15 @@ impl RunningNode {
         let left = || deadline.saturating_duration_since(Instant::now());
         self.cluster.step_down(left() / 2).await;
         self.cluster.stop(left().as_millis() as u64).await;
+        // The store is never dropped, and writes these marks with a delay.
+        if let Some(store) = self.store.upgrade() {
+            let write = |(group, mark)| store.write_high_water_now(group, mark);
+            let written =
+                store.high_water_marks().and_then(|all| all.into_iter().try_for_each(write));
+            if let Err(error) = written {
+                warn!(%error, "the last high-water marks could not be written");
+            }
+        }
     }
 }
 
