@@ -10,9 +10,9 @@ use crate::sas;
 
 /// The longest keep-alive that a hub accepts, so that idle devices send nothing during a run.
 const KEEP_ALIVE_S: u16 = 1177;
-/// Linux offers 28,000 ports for each source address by default. Stay well below: ports linger after a connection ends, and
-/// the search for a free one gets slow once half of them are taken.
-const CONNECTIONS_PER_SOURCE: usize = 10_000;
+/// Linux offers 28,000 ports for each source address by default. Stay well below: ports linger for a minute after a connection
+/// ends, devices in an overload retry more often, and the search for a free port gets slow once half of them are taken.
+const CONNECTIONS_PER_SOURCE: usize = 2_000;
 
 /// A set of devices, numbered from 0. In the templates `{n}` is the number and `{id}` is the client id.
 #[derive(Clone)]
@@ -132,8 +132,7 @@ impl Fleet {
     /// Another loopback address to connect from, once one has no more free ports.
     fn source(number: usize, target: SocketAddr) -> Option<SocketAddr> {
         let block = number / CONNECTIONS_PER_SOURCE;
-        let last = u8::try_from(1 + block).expect("a run has at most 2.5 million connections");
-        let source = IpAddr::V4(Ipv4Addr::new(127, 0, 0, last));
+        let source = IpAddr::V4(Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + block as u32));
         (block > 0 && target.ip().is_loopback()).then(|| SocketAddr::new(source, 0))
     }
 }

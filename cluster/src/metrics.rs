@@ -129,7 +129,9 @@ crate::declare_metrics! {
     const ADMISSION_REJECTED: Counter = "drover_admission_rejected_total" by "port" in PORTS;
     /// Connections that had proved nothing and were closed for a newer one, by port.
     const ADMISSION_REPLACED: Counter = "drover_admission_replaced_total" by "port" in PORTS;
-    /// Connections of devices that were closed at once because the node was busy.
+    /// How long the requests of devices wait at this node for a thread or for their turn. Above a second, the node is overloaded.
+    const QUEUE_DELAY: Gauge = "drover_admission_queue_delay_seconds";
+    /// Connections of devices that ended unread because the node was busy.
     const ADMISSION_SHED: Counter = "drover_admission_shed_total";
     /// Requests that exceeded their identity's share or rate, or found the pool full, by pool.
     const POOL_REFUSED: Counter = "drover_pool_refused_total";
@@ -307,6 +309,10 @@ pub(crate) fn entry_committed(after: Duration) {
 /// `reason` is one of [`REFUSALS`].
 pub(crate) fn refused(reason: &'static str) {
     counter!(REFUSED, "reason" => reason).increment(1);
+}
+
+pub(crate) fn queue_delay(delay: Duration) {
+    gauge!(QUEUE_DELAY).set(delay.as_secs_f64());
 }
 
 pub(crate) fn connection_shed() {

@@ -147,6 +147,7 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn_below_raft(Endless("announcements"), announce::run(shared()));
     cluster.spawn(Endless("heartbeats"), heartbeat::run(shared()));
     cluster.spawn(Endless("timer delay"), heartbeat::measure_delay(shared()));
+    cluster.spawn(Endless("queue delay"), crate::hub::overload::watch(cluster.detached()));
     cluster.spawn(Endless("sealing"), seal::run(shared()));
     cluster.spawn(Endless("history upkeep"), Arc::clone(history).maintain());
     cluster.spawn_below_raft(Endless("history scrubber"), Arc::clone(history).scrub());

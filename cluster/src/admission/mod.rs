@@ -7,6 +7,7 @@
 //! [`Pool`] and [`Rates`] give each identity a share of any resource, connections included.
 
 mod back_ends;
+mod door;
 mod holder;
 mod permits;
 mod pool;
@@ -15,7 +16,6 @@ pub(crate) mod rates;
 mod refusals;
 pub(crate) mod requests;
 mod revocable_stream;
-mod shedding;
 mod subnet;
 
 use std::io;
@@ -35,20 +35,20 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tracing::{debug, warn};
 
 pub use back_ends::{BackEnds, METERED_BYTES, Throttled, Unread};
+pub use door::Load;
 pub use holder::Holder;
 pub use permits::{Limits, Refusal};
 pub use pool::{Exhausted, Pool, PoolPermit, holding};
 pub use proxy::read_client;
 pub use rates::{Rate, Rates};
 pub use revocable_stream::RevocableStream;
-pub use shedding::Load;
 pub use subnet::Subnet;
 
 use crate::metrics::AdmissionMeters;
+use door::Door;
 use parking_lot::Mutex;
 use permits::{Denied, Number, Permits};
 use proxy::Proxies;
-use shedding::Shedder;
 
 /// Back-off after a failed accept, doubled each time up to the maximum. Without it a node without free file descriptors would
 /// spin.
@@ -71,11 +71,20 @@ pub struct ConnectionLimiter {
 struct Shared {
     permits: Mutex<Permits<CancellationToken>>,
     authenticated: Pool,
+    authenticated_max: usize,
+    /// Each connection that waits at a door has a clone.
+    held: Arc<()>,
     proxies: Proxies,
     meters: AdmissionMeters,
 }
 
 impl Shared {
+    /// Held connections use the files of authenticated ones that are absent. An eighth stays free for the logins in progress.
+    fn holds_too_many(&self) -> bool {
+        let free = self.authenticated_max.saturating_sub(self.authenticated.used());
+        Arc::strong_count(&self.held) - 1 > free - free / 8
+    }
+
     fn change<R>(&self, change: impl FnOnce(&mut Permits<CancellationToken>) -> R) -> R {
         let mut permits = self.permits.lock();
         let changed = change(&mut permits);
@@ -97,10 +106,12 @@ impl ConnectionLimiter {
         let authenticated = Pool::new("connections", limits.authenticated)
             .with_share(limits.authenticated.div_ceil(2).min(SHARE_MAX))
             .with_device_share(limits.authenticated_per_device);
-        Self { shared: Arc::new(Shared { permits, authenticated, proxies, meters }), load: None }
+        let (authenticated_max, held) = (limits.authenticated, Arc::default());
+        let shared = Shared { permits, authenticated, authenticated_max, held, proxies, meters };
+        Self { shared: Arc::new(shared), load: None }
     }
 
-    /// Makes each listener admit only 50 connections a second while the node is busy.
+    /// Makes each listener hold new connections while the node is busy.
     pub fn shedding(self, load: impl Load + 'static) -> Self {
         Self { load: Some(Arc::new(load)), ..self }
     }
@@ -138,21 +149,29 @@ impl ConnectionLimiter {
         stop: &CancellationToken,
         mut admit: impl FnMut(Accepted),
     ) {
-        let (mut backoff, mut shedder) = (BACKOFF, self.load.as_deref().map(Shedder::new));
-        while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+        let (mut backoff, mut door) = (BACKOFF, Door::new(self.load.as_deref(), &self.shared));
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                accepted = listener.accept() => Some(accepted),
+                () = door.opens() => None,
+            };
             match accepted {
-                Ok((socket, address)) => {
+                Some(Ok((socket, address))) => {
                     backoff.reset();
-                    if !shedder.as_mut().is_some_and(Shedder::sheds)
-                        && let Some(arrival) = self.arrival(socket, address).await
-                    {
-                        admit(arrival);
-                    }
+                    door.hold(socket, address);
                 }
-                Err(error) => {
+                Some(Err(error)) => {
                     let wait = backoff.next_delay();
                     warn!(%error, ?wait, "a connection could not be accepted");
                     sleep(wait).await;
+                }
+                None => {}
+            }
+            while let Some((socket, address)) = door.release() {
+                if let Some(arrival) = self.arrival(socket, address).await {
+                    admit(arrival);
                 }
             }
         }

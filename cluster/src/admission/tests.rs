@@ -1,11 +1,11 @@
 //! Connection limiters with real sockets on loopback. Addresses from 127.0.0.2 on stand for other clients.
 
 use std::net::Ipv4Addr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::*;
 
@@ -156,55 +156,50 @@ async fn a_connection_whose_permit_is_given_away_breaks_off_unless_it_is_proven(
 #[derive(Debug, Default)]
 struct TestLoad {
     is_busy: AtomicBool,
-    shed: AtomicUsize,
+    noted: Notify,
 }
 
 impl Load for Arc<TestLoad> {
-    fn is_busy(&self) -> bool {
-        self.is_busy.load(Ordering::Relaxed)
+    fn queue_delay(&self) -> Duration {
+        Duration::from_secs(if self.is_busy.load(Ordering::Relaxed) { 5 } else { 0 })
     }
 
-    fn note_shed(&self) {
-        self.shed.fetch_add(1, Ordering::Relaxed);
+    fn note_held(&self) {
+        self.noted.notify_one();
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn fifty_connections_a_second_pass_as_long_as_the_node_is_busy() {
-    let load = Arc::new(TestLoad::default());
-    let mut shedder = Shedder::new(&load);
-    let mut admitted = || (0..200).filter(|_| !shedder.sheds()).count();
-    assert_eq!(admitted(), 200);
-    load.is_busy.store(true, Ordering::Relaxed);
-    assert_eq!(admitted(), 50);
-    sleep(Duration::from_millis(510)).await;
-    assert_eq!(admitted(), 25);
-    load.is_busy.store(false, Ordering::Relaxed);
-    assert_eq!(admitted(), 200);
-    assert_eq!(load.shed.load(Ordering::Relaxed), 150 + 175);
-}
-
-/// No timer runs, so the paused clock stands still.
-#[tokio::test(start_paused = true)]
-async fn each_listener_of_a_busy_node_closes_its_excess_connections_unread() -> io::Result<()> {
+#[tokio::test]
+async fn a_busy_node_holds_connections_lets_the_newest_in_and_drops_those_that_have_left()
+-> io::Result<()> {
     let load = Arc::new(TestLoad { is_busy: true.into(), ..TestLoad::default() });
-    let limiter = ConnectionLimiter::new("test", Limits::without_login(200)).shedding(load);
-    for _ in 0..2 {
-        let (listener, stop) = (TcpListener::bind("127.0.0.1:0").await?, CancellationToken::new());
-        let mut admitted = Vec::new();
-        let accepting = limiter.accept_each(&listener, &stop, |arrival| {
-            admitted.push(arrival);
-            assert!(admitted.len() <= 50);
-        });
-        let connecting = async {
-            let _stop = stop.clone().drop_guard();
-            for _ in 0..50 {
-                TcpStream::connect(listener.local_addr()?).await?;
-            }
-            TcpStream::connect(listener.local_addr()?).await?.read(&mut [0]).await
-        };
-        assert_eq!(tokio::join!(accepting, connecting).1?, 0);
-        assert_eq!(admitted.len(), 50);
+    // More connections wait than may be unauthenticated.
+    let limits = Limits { authenticated: 200, ..LIMITS };
+    let limiter = ConnectionLimiter::new("test", limits).shedding(Arc::clone(&load));
+    let (listener, stop) = (TcpListener::bind("127.0.0.1:0").await?, CancellationToken::new());
+    let mut clients = Vec::new();
+    for _ in 0..100 {
+        clients.push(TcpStream::connect(listener.local_addr()?).await?);
     }
+    let addresses: Vec<_> = clients.iter().map(TcpStream::local_addr).collect::<io::Result<_>>()?;
+    let (mut entered, mut leaving) = (Vec::new(), clients.drain(20..30).collect::<Vec<_>>());
+    for client in &mut leaving {
+        client.shutdown().await?;
+    }
+    let accepting = limiter.accept_each(&listener, &stop, |arrival| {
+        let address = arrival.socket.peer_addr().ok();
+        entered.extend(addresses.iter().position(|it| Some(*it) == address));
+        if entered.len() == 90 {
+            stop.cancel();
+        }
+    });
+    let calming = async {
+        load.noted.notified().await;
+        load.is_busy.store(false, Ordering::Relaxed);
+    };
+    timeout(PATIENCE, async { tokio::join!(accepting, calming) }).await?;
+    assert!(entered.iter().all(|number| !(20..30).contains(number)), "{entered:?}");
+    let place = |number: usize| entered.iter().position(|it| *it == number);
+    assert!(place(99) < place(50) && place(50) < place(19), "{entered:?}");
     Ok(())
 }

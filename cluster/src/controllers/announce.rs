@@ -132,7 +132,10 @@ fn due(shared: &Shared, shard: ShardId, plans: &BTreeMap<ShardId, Plan>) -> Opti
         return Some(Due { shard, target, term, answered: 0, asked, after: None });
     };
     let Plan { moment: after, answered, .. } = *plan;
-    let is_overdue = plan.earliest <= now && shared.sessions.take_overdue(shard);
+    let sessions = &shared.sessions;
+    let is_overdue = plan.earliest <= now
+        && (sessions.take_overdue(shard)
+            || shared.flow_control.is_calming(shard) && sessions.take_postponed(shard));
     if is_overdue || plan.asked != asked {
         return Some(Due { shard, target, term, answered: 0, asked, after });
     }

@@ -2,7 +2,7 @@
 //!
 //! The node's heartbeats report it, and the leader of each shard records an outage (`leader_tasks::heartbeats`).
 
-use drover_core::ids::{DeviceId, ShardCount};
+use drover_core::ids::{DeviceId, ShardCount, ShardId};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
@@ -14,13 +14,16 @@ impl Cluster {
     /// Reports that this node keeps an authenticated sender waiting. Its shard has an outage for the next ten seconds.
     /// If it is a back end whose topics name devices, all shards have one.
     pub fn note_lag(&self, sender: &DeviceId) {
-        let flow = &self.shared.flow_control;
-        if self.names_devices(sender) {
-            for shard in self.shard_count().into_iter().flat_map(ShardCount::shards) {
-                flow.note_lag(shard);
-            }
-        } else if let Ok(shard) = self.shard_of(sender) {
-            flow.note_lag(shard);
+        let Ok(shard) = self.shard_of(sender) else { return };
+        self.note_lag_in((!self.names_devices(sender)).then_some(shard));
+        self.shared.sessions.note_late(shard, sender);
+    }
+
+    /// `None`: in all shards.
+    pub(super) fn note_lag_in(&self, shard: Option<ShardId>) {
+        let all = self.shard_count().into_iter().flat_map(ShardCount::shards);
+        for shard in all.filter(|it| shard.is_none_or(|shard| shard == *it)) {
+            self.shared.flow_control.note_lag(shard);
         }
     }
 
@@ -53,7 +56,7 @@ impl Cluster {
         noting(request, move || self.note_lag(sender))
     }
 
-    fn names_devices(&self, session: &DeviceId) -> bool {
+    pub(super) fn names_devices(&self, session: &DeviceId) -> bool {
         session.client_names().is_some_and(|(user, _)| {
             self.trust().mqtt_users.get(&user).is_some_and(|it| it.devices_in_topics().is_some())
         })

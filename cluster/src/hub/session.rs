@@ -4,7 +4,6 @@
 //! background. If that fails, the shard's leader learns of the end from this node's next announcement (`sessions`).
 
 use std::future::ready;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
@@ -26,8 +25,8 @@ use drover_core::operations::{
     Operation, PatchReported, SettleCommand, Subscribe, Telemetry, Unsubscribe,
 };
 use drover_core::twin::{Twin, check_reported};
+use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, StreamExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -36,9 +35,10 @@ use crate::admission::Holder;
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
 use crate::overload::commit_delay::Recency;
-use crate::overload::flow_control::{Lane, Turn};
 use crate::overload::rate_limit::{RateLimit, check_rate};
+use crate::overload::window::{BATCH, Rank, Turn};
 use crate::sessions::table::Closed;
+use crate::shard::summary::Lockouts;
 use crate::storage::records::state;
 use crate::wire::publication::isolate;
 use crate::wire::request::Urgency;
@@ -171,11 +171,15 @@ impl Session {
         let shard = cluster.shard_of(&device)?;
         let rate_limit = cluster.shared.rate_limits.of(&device, Instant::now());
         let mut opened = cluster.shared.sessions.opening(shard, &device);
+        let turn = cluster.wait_for_turn(shard, &device, Some(Rank::Login), 1).await?;
+        if opened.is_overtaken() {
+            return Err(Error::Busy { what: format!("the login queue of {device}") });
+        }
         let commit = || {
             opened.note_sent();
             Box::pin(cluster.commit_login(shard, &device, change))
         };
-        let answer = cluster.in_turn(&device, cluster.login_turn(shard, &device), commit).await;
+        let answer = cluster.in_turn(&device, Box::pin(ready(Ok(turn))), commit).await;
         let answer = answer.and_then(|done| Connected::from_done(done).ok_or(unexpected(shard)));
         if answer.as_ref().is_err_and(|error| !error.is_unknown()) {
             opened.settle();
@@ -200,6 +204,10 @@ impl Session {
         // A device that connects for one message wants to sleep again soon.
         session.flush();
         if opened.open(epoch, deliveries) {
+            // The client may have waited at the door, and be about to give up.
+            if cluster.shared.flow_control.is_overloaded() {
+                cluster.shared.sessions.note_late(shard, &session.device);
+            }
             Ok(session)
         } else {
             let current = epoch.next();
@@ -253,12 +261,12 @@ impl Session {
     /// Whether a batch of messages would have to wait for its turn.
     pub fn is_congested(&self) -> bool {
         let shared = &self.cluster.shared;
-        shared.flow_control.window(shared.groups.group_of(self.shard), Lane::Batch).is_full()
+        shared.flow_control.window(shared.groups.group_of(self.shard)).is_full()
     }
 
     /// Waits for the turn of a batch. The caller can then include the messages that have arrived meanwhile.
     pub async fn turn(&self) -> Result<Turn, Error> {
-        self.cluster.wait_for_turn(self.shard, Lane::Batch, &self.device).await
+        self.cluster.wait_for_turn(self.shard, &self.device, None, BATCH).await
     }
 
     /// Like [`Self::append`], after [`Self::turn`].
@@ -361,23 +369,44 @@ impl Session {
     pub async fn close(self, will: Option<Message>) -> Result<(), Error> {
         let drops_will = will.is_none();
         // The next login may overtake this end. That must not decide whether a will is published.
-        let lane = if drops_will && !self.has_will { Lane::End } else { Lane::Login };
+        let rank = (self.has_will || !drops_will).then_some(Rank::First);
+        if self.has_will != drops_will && self.excuse() {
+            return Ok(());
+        }
         let change = Disconnect { epoch: self.epoch, will, is_lost: false };
-        self.finish(change.into(), drops_will, lane).await
+        self.finish(change.into(), drops_will, rank).await
     }
 
     /// Ends a connection of the broker. `expiry_s` replaces that of its terms. A drop is like `end(true, None)`.
     pub async fn end(&self, publish_will: bool, expiry_s: Option<u32>) -> Result<(), Error> {
+        if publish_will && expiry_s.is_none() && self.excuse() {
+            return Ok(());
+        }
         let expiry_s = expiry_s.map(|asked| asked.min(self.cluster.session_expiry_s_max()));
         let change = Leave { epoch: self.epoch, publish_will, expiry_s };
-        self.finish(change.into(), !publish_will, Lane::Login).await
+        self.finish(change.into(), !publish_will, Some(Rank::First)).await
+    }
+
+    /// Ends the session without a change if the hub has just kept the device waiting, which may be why it leaves (P12).
+    ///
+    /// The leader starts the grace period after the next announcement. Until then this node lags, which excuses a replacement too.
+    fn excuse(&self) -> bool {
+        let shared = &self.cluster.shared;
+        let is_excused = !shared.config.limits.reconnect_grace.is_zero()
+            && !self.is_interrupted.load(Ordering::Relaxed)
+            && shared.sessions.close_if_late(self.shard, &self.device, self.epoch);
+        if is_excused {
+            shared.flow_control.note_lag(self.shard);
+            self.is_closed.store(true, Ordering::Relaxed);
+        }
+        is_excused
     }
 
     async fn finish(
         &self,
         change: DeviceChange,
         drops_will: bool,
-        lane: Lane,
+        rank: Option<Rank>,
     ) -> Result<(), Error> {
         let closed = self.cluster.shared.sessions.close(self.shard, &self.device, self.epoch);
         if self.is_interrupted.load(Ordering::Relaxed) {
@@ -386,8 +415,7 @@ impl Session {
                 let Self { cluster, device, .. } = self;
                 let ask = || cluster.ask(device, Interrupt { epoch: self.epoch, survived: None });
                 loop {
-                    let turn = cluster.wait_for_turn(self.shard, Lane::End, device);
-                    match cluster.in_turn(device, turn, ask).await {
+                    match cluster.with_permit(self.shard, device, ask).await {
                         // An interruption is idempotent.
                         Err(Error::LeaderLost { .. } | Error::Busy { .. }) => {
                             sleep(CLOSE_PAUSE).await;
@@ -400,7 +428,7 @@ impl Session {
         }
         // From here on the change is in flight. If the caller gives up, the drop ends the session once more.
         let retries = if self.has_will && drops_will { CLOSE_RETRIES } else { 0 };
-        let done = record_end(&self.cluster, closed, change, lane, retries).await;
+        let done = record_end(&self.cluster, closed, change, rank, retries).await;
         self.is_closed.store(true, Ordering::Relaxed);
         done
     }
@@ -408,7 +436,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        if *self.is_closed.get_mut() {
+        if *self.is_closed.get_mut() || self.excuse() {
             return;
         }
         let shared = &self.cluster.shared;
@@ -434,13 +462,17 @@ fn is_single_message(change: &DeviceChange) -> bool {
 /// The nodes that this one cannot reach, and itself unless it has a connection of the device.
 ///
 /// A node that has only just returned counts too. While it was cut off, it closed connections and could not commit that.
+/// So does one that lags: the device may have left it for that reason.
 fn nodes_without(cluster: &Cluster, device: &DeviceId) -> Result<Vec<NodeId>, Error> {
     let (shared, shard) = (&cluster.shared, cluster.shard_of(device)?);
+    let lockouts = shared.state::<Lockouts>();
     let may_have = |node: NodeId| {
         if node == shared.config.node {
-            shared.sessions.has(shard, device)
+            shared.sessions.has(shard, device) && !shared.flow_control.is_overloaded()
         } else {
-            shared.peers.is_connected(node) && !shared.groups.was_silent_lately(node)
+            shared.peers.is_connected(node)
+                && !shared.groups.was_silent_lately(node)
+                && !lockouts.is_overloaded(node)
         }
     };
     Ok(shared.members().into_iter().filter(|node| !may_have(*node)).collect())
@@ -457,14 +489,14 @@ async fn record_end(
     cluster: &Cluster,
     closed: Closed,
     change: DeviceChange,
-    lane: Lane,
+    rank: Option<Rank>,
     mut retries: usize,
 ) -> Result<(), Error> {
     let shard = cluster.shard_of(closed.device())?;
     loop {
         let change = Change::Device(closed.device().clone(), change.clone());
         let waiter = closed.device();
-        let turn = cluster.wait_for_turn(shard, lane, waiter);
+        let turn = cluster.wait_for_turn(shard, waiter, rank, 1);
         let done = cluster.in_turn(waiter, turn, || cluster.change(shard, change)).await.map(drop);
         if matches!(done, Ok(()) | Err(Error::Refused(_))) {
             closed.settle();
@@ -488,7 +520,7 @@ pub(crate) async fn close_dropped(cluster: Cluster, closing: mpsc::Receiver<Clos
             async move {
                 let (device, epoch) = (closed.device().clone(), closed.epoch());
                 let change = Disconnect { epoch, will: None, is_lost: true };
-                let done = record_end(&cluster, closed, change.into(), Lane::Login, 0).await;
+                let done = record_end(&cluster, closed, change.into(), Some(Rank::First), 0).await;
                 if let Err(error) = done {
                     debug!(%device, %epoch, %error, "the end of a session could not be committed");
                 }
@@ -569,58 +601,15 @@ impl Cluster {
             (Box::pin(ready(Ok(turn))), Urgency::Immediate)
         } else if is_single_message(&change) {
             let urgency = self.shared.commit_delay.hold(recency).await;
-            (self.wait_for_turn(shard, Lane::Message, device), urgency)
+            (self.wait_for_turn(shard, device, None, 1), urgency)
         } else {
             recency.flush().await;
-            (self.wait_for_turn(shard, Lane::Batch, device), Urgency::Immediate)
+            (self.wait_for_turn(shard, device, None, BATCH), Urgency::Immediate)
         };
         let send = || self.change_with(shard, Change::Device(device.clone(), change), urgency);
         let done = self.in_turn(device, turn, send).await;
         // Quiet time counts from the answer, so that a slow commit does not make a busy sender look quiet.
         recency.touch();
         done
-    }
-
-    /// Runs a device's request without messages when flow control permits it.
-    pub(crate) fn with_permit<'a, T, F: Future<Output = Result<T, Error>>>(
-        &'a self,
-        shard: ShardId,
-        device: &'a DeviceId,
-        request: impl FnOnce() -> F,
-    ) -> impl Future<Output = Result<T, Error>> {
-        self.in_turn(device, self.wait_for_turn(shard, Lane::Control, device), request)
-    }
-
-    /// The request begins in its turn, so that its deadline counts from then on.
-    ///
-    /// The future is made here, because an async function has room for a future that it is given twice.
-    pub(super) async fn in_turn<T, F: Future<Output = Result<T, Error>>>(
-        &self,
-        device: &DeviceId,
-        turn: BoxFuture<'_, Result<Turn, Error>>,
-        request: impl FnOnce() -> F,
-    ) -> Result<T, Error> {
-        let turn = turn.await?;
-        let begun = Instant::now();
-        let answer = self.noting_lag(device, pin!(request())).await;
-        turn.finish(answer.as_ref().err(), begun.elapsed());
-        answer
-    }
-
-    /// Fails if the group has answered no request for the length of a deadline.
-    pub(super) fn wait_for_turn<'a>(
-        &'a self,
-        shard: ShardId,
-        lane: Lane,
-        device: &'a DeviceId,
-    ) -> BoxFuture<'a, Result<Turn, Error>> {
-        let (shared, group) = (&self.shared, self.shared.groups.group_of(shard));
-        let (window, patience) =
-            (shared.flow_control.window(group, lane), shared.config.limits.deadline);
-        Box::pin(async move {
-            let entering = window.enter(patience, move || shared.router.is_cut_off(shard));
-            let entering = entering.map(|turn| turn.ok_or(Error::NoLeader { group }));
-            self.noting_lag(device, pin!(entering)).await
-        })
     }
 }

@@ -4,3 +4,4 @@ pub mod back_off;
 pub(crate) mod commit_delay;
 pub(crate) mod flow_control;
 pub(crate) mod rate_limit;
+pub(crate) mod window;

@@ -13,6 +13,6 @@ pub(crate) mod problems;
 pub(crate) mod session_queue;
 pub(crate) mod table;
 
-pub use crate::overload::flow_control::Turn;
+pub use crate::overload::window::Turn;
 pub use live::LiveReader;
 pub use session_queue::DELIVERIES_MAX;

@@ -7,6 +7,9 @@
 use drover_core::delivery::{Delivery, EndReason, SentCommand};
 use drover_core::ids::{DeliveryNumber, SessionEpoch, Version};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::overload::flow_control::LAG;
 
 #[derive(Debug)]
 pub(crate) struct SessionQueue {
@@ -18,6 +21,10 @@ pub(crate) struct SessionQueue {
     pub(crate) seen: Option<Version>,
     /// The newest delivery from the mailbox that was put into the queue.
     pub(crate) commands: DeliveryNumber,
+    /// When its login began.
+    pub(crate) opened: Instant,
+    /// When the hub last kept the device waiting.
+    pub(crate) late: Option<Instant>,
 }
 
 /// What happens to a session after a delivery.
@@ -33,9 +40,17 @@ pub(crate) enum Next {
 
 impl SessionQueue {
     /// A session without any deliveries yet.
-    pub(crate) fn new(epoch: SessionEpoch, deliveries: mpsc::Sender<Box<Delivery>>) -> Self {
+    pub(crate) fn new(
+        epoch: SessionEpoch,
+        deliveries: mpsc::Sender<Box<Delivery>>,
+        opened: Instant,
+    ) -> Self {
         let commands = DeliveryNumber::default();
-        Self { epoch, deliveries, sent: None, seen: None, commands }
+        Self { epoch, deliveries, sent: None, seen: None, commands, opened, late: None }
+    }
+
+    pub(crate) fn is_late(&self) -> bool {
+        self.late.is_some_and(|at| at.elapsed() < LAG)
     }
 
     pub(crate) fn take(&mut self, delivery: Delivery) -> Next {

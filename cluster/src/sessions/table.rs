@@ -11,11 +11,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::ids::{DeviceId, SessionEpoch, ShardId, Version};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::metrics;
 use crate::sessions::session_queue::{DELIVERIES_MAX, Next, SessionQueue};
@@ -35,6 +37,8 @@ struct Table {
     closing: BTreeMap<Key, SessionEpoch>,
     /// Shards that must be announced to their leader at once, because something was lost.
     overdue: BTreeSet<ShardId>,
+    /// Shards that must be announced before their lag ends, because sessions have ended without a change.
+    postponed: BTreeSet<ShardId>,
 }
 
 /// The shard comes first, because the sessions of a shard are announced together.
@@ -51,7 +55,7 @@ impl Sessions {
     pub(crate) fn opening(&self, shard: ShardId, device: &DeviceId) -> Opened {
         let key = (shard, device.clone());
         self.table().opening.entry(key.clone()).or_default().attempts += 1;
-        Opened { sessions: self.clone(), key, is_settled: true }
+        Opened { sessions: self.clone(), key, begun: Instant::now(), is_settled: true }
     }
 
     /// Delivers to an open session. Deliveries for a closed one are dropped. `false`: a call was not delivered and never will be.
@@ -89,6 +93,34 @@ impl Sessions {
         let key = (shard, device.clone());
         self.table().close(&key, epoch);
         Closed { sessions: self.clone(), key, epoch, is_settled: false }
+    }
+
+    /// Removes the session if the hub has just kept its device waiting. Returns whether it has.
+    pub(crate) fn close_if_late(
+        &self,
+        shard: ShardId,
+        device: &DeviceId,
+        epoch: SessionEpoch,
+    ) -> bool {
+        let (key, mut table) = ((shard, device.clone()), self.table());
+        let is_late = table.open.get(&key).is_some_and(|it| it.epoch == epoch && it.is_late());
+        if is_late {
+            table.open.remove(&key);
+            table.postponed.insert(shard);
+            metrics::sessions(table.open.len());
+        }
+        is_late
+    }
+
+    pub(crate) fn note_late(&self, shard: ShardId, device: &DeviceId) {
+        if let Some(session) = self.table().open.get_mut(&(shard, device.clone())) {
+            session.late = Some(Instant::now());
+        }
+    }
+
+    /// The time since the device's login at this node.
+    pub(crate) fn age(&self, shard: ShardId, device: &DeviceId) -> Option<Duration> {
+        Some(self.table().open.get(&(shard, device.clone()))?.opened.elapsed())
     }
 
     /// Notes that the device has read its twin over this connection.
@@ -136,6 +168,11 @@ impl Sessions {
     /// Whether the shard must be announced at once. Resets the mark.
     pub(crate) fn take_overdue(&self, shard: ShardId) -> bool {
         self.table().overdue.remove(&shard)
+    }
+
+    /// The same for a shard whose lag is ending.
+    pub(crate) fn take_postponed(&self, shard: ShardId) -> bool {
+        self.table().postponed.remove(&shard)
     }
 
     /// Whether a connection of the device is open here, or is being opened or closed.
@@ -239,10 +276,16 @@ impl Opening {
 pub(crate) struct Opened {
     sessions: Sessions,
     key: Key,
+    begun: Instant,
     is_settled: bool,
 }
 
 impl Opened {
+    /// Whether a later login has opened a session at this node. Waiting logins are served newest first.
+    pub(crate) fn is_overtaken(&self) -> bool {
+        self.sessions.table().open.get(&self.key).is_some_and(|it| it.opened > self.begun)
+    }
+
     /// Notes that the login leaves its queue. From now on, a drop may leave a connection that no node has open.
     pub(crate) fn note_sent(&mut self) {
         self.is_settled = false;
@@ -267,7 +310,7 @@ impl Opened {
             }
             former.end(EndReason::Replaced);
         }
-        let mut session = SessionQueue::new(epoch, deliveries);
+        let mut session = SessionQueue::new(epoch, deliveries, self.begun);
         let early = table.opening.get(&self.key).map_or(&[][..], |opening| &opening.early);
         let mut is_behind = false;
         for (_, delivery) in early.iter().filter(|(of, _)| *of == epoch) {

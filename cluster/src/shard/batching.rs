@@ -19,6 +19,10 @@ const CHANGES_ENOUGH: usize = 64;
 /// After a quicker commit, there is nothing to save.
 const COMMIT_MIN: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(4);
+/// From this queueing delay on, a node is short of CPU. It then pauses for a multiple of each commit's time, up to a limit.
+const BUSY_DELAY: Duration = Duration::from_millis(100);
+const BUSY_PAUSE_FACTOR: u32 = 4;
+const BUSY_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// This many delayed changes wait no longer. They may fill a window of flow control, and then no more would come.
 pub(super) const DELAYED_MAX: usize = 256;
 /// What a change costs beyond its size, in bytes.
@@ -37,6 +41,13 @@ impl Pause {
         let changes = answered.min(CHANGES_ENOUGH.saturating_sub(waiting));
         let pays = changes > 0 && answered + waiting >= SIBLINGS_MIN && took >= COMMIT_MIN;
         pays.then(|| Self { changes, limit: took.min(PAUSE_MAX) })
+    }
+
+    /// The longer pause of a node whose devices wait for `delay` anyway. Each entry also wakes the rules and routes of its shards.
+    pub(super) fn in_overload(delay: Duration, waiting: usize, took: Duration) -> Option<Self> {
+        let changes = DELAYED_MAX.saturating_sub(waiting);
+        let limit = BUSY_PAUSE_MAX.min(took * BUSY_PAUSE_FACTOR);
+        (delay >= BUSY_DELAY && changes > 0).then_some(Self { changes, limit })
     }
 }
 
@@ -104,6 +115,16 @@ mod tests {
         assert_eq!(Pause::after(60, 40, ms(60_000)), pause(24, PAUSE_MAX), "until it is enough");
         assert_eq!(Pause::after(500, CHANGES_ENOUGH, ms(2)), None);
         assert_eq!(Pause::after(10, 10, COMMIT_MIN / 2), None);
+    }
+
+    #[test]
+    fn in_an_overload_an_entry_waits_longer_unless_commits_are_quick_or_it_is_large() {
+        let ms = Duration::from_millis;
+        let pause = |changes, limit| Some(Pause { changes, limit });
+        assert_eq!(Pause::in_overload(ms(99), 6, ms(80)), None);
+        assert_eq!(Pause::in_overload(ms(100), 6, ms(80)), pause(250, ms(200)));
+        assert_eq!(Pause::in_overload(ms(9_000), 6, ms(2)), pause(250, ms(8)));
+        assert_eq!(Pause::in_overload(ms(9_000), DELAYED_MAX, ms(80)), None);
     }
 
     fn proposal(shard: u32, text: &'static str, due: Option<Instant>) -> Proposal {

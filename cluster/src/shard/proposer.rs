@@ -140,7 +140,9 @@ impl Proposer {
         // Counted before the answers, which bring new requests.
         waiting.extend(self.queue.take());
         self.finish(callers, result);
-        if let Some(Pause { changes, limit }) = Pause::after(urgent, waiting.len(), took) {
+        let pause = Pause::in_overload(self.shared.flow_control.queue_delay(), waiting.len(), took)
+            .or_else(|| Pause::after(urgent, waiting.len(), took));
+        if let Some(Pause { changes, limit }) = pause {
             timeout(limit, self.queue.until(changes, None)).await.ok();
         }
     }

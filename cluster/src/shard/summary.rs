@@ -73,6 +73,10 @@ impl Lockouts {
         self.any(|it| it.lag.shards.contains(&shard))
     }
 
+    pub(crate) fn is_overloaded(&self, node: NodeId) -> bool {
+        self.0.lock().get(&node).is_some_and(|it| it.lag != Lag::default())
+    }
+
     /// Whether a node has reported that clients cannot log in. They have no identity yet, so they may be strangers.
     pub(crate) fn keeps_clients_out(&self) -> bool {
         self.any(|it| it.is_total || it.lag.delays_logins)

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::history::paused_clock;
 use super::partition::held_elsewhere;
 use super::*;
-use crate::overload::flow_control::{Lane, Turn};
+use crate::overload::window::Turn;
 use crate::shard::router::address;
 use crate::wire::request::{Failure, Request};
 
@@ -18,13 +18,62 @@ async fn watch_silence(cluster: &Cluster) {
     cluster.define(Kind::Rule, "silent", Condition::Any, rule).await.expect("a rule");
 }
 
-pub(super) async fn take_all_turns(cluster: &Cluster, device: &DeviceId, lane: Lane) -> Vec<Turn> {
+pub(super) fn take_all_turns(cluster: &Cluster, device: &DeviceId) -> Vec<Turn> {
     let group = cluster.shared.groups.group_of(shard(cluster, device));
-    let (window, mut turns) = (cluster.shared.flow_control.window(group, lane), Vec::new());
-    while !window.is_full() {
-        turns.push(Arc::clone(&window).enter(Duration::ZERO, || false).await.expect("a free turn"));
+    let window = cluster.shared.flow_control.window(group);
+    std::iter::from_fn(|| window.try_enter(1)).collect()
+}
+
+/// Unlike `open`, it needs no turn before that of the login.
+pub(super) async fn log_in(
+    cluster: &Cluster,
+    device: &DeviceId,
+    will: Option<Message>,
+) -> (Session, Deliveries) {
+    try_to_log_in(cluster, device, will).await.expect("a session")
+}
+
+async fn try_to_log_in(
+    cluster: &Cluster,
+    device: &DeviceId,
+    will: Option<Message>,
+) -> Result<(Session, Deliveries), Error> {
+    let credentials = cluster.device(device).await.expect("a device").etag;
+    let authenticated = AuthenticatedDevice { device: device.clone(), credentials };
+    let (deliveries, queue) = mpsc::channel(DELIVERIES_MAX);
+    let (clean_session, model_id, terms) = (false, None, None);
+    let request = OpenSession { authenticated, clean_session, model_id, will, terms, deliveries };
+    Ok((Box::pin(cluster.open_session(request)).await?, queue))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_device_that_leaves_while_it_is_kept_waiting_has_its_grace_and_one_that_is_served_has_none()
+ {
+    let grace = |config: &mut Config| config.limits.reconnect_grace = Duration::from_secs(30);
+    let nodes = start_in_memory_with(3, grace).await;
+    let (busy, other) = (&nodes[0].cluster, &nodes[1].cluster);
+    let has_will = async |name: &str| {
+        let page = other.read_stream(shard(other, &id(name)), Offset::new(0), PAGE).await;
+        page.expect("a page").messages.iter().any(|it| it.device.as_str() == name)
+    };
+    for name in ["served", "returns", "dies"] {
+        let (device, will) = (id(name), Some(message(name)));
+        create(busy, &device).await;
+        let (session, _queue) = log_in(busy, &device, will.clone()).await;
+        if name != "served" {
+            let _turns = take_all_turns(busy, &device);
+            let sending =
+                timeout(Duration::from_secs(5), Box::pin(session.append(vec![message("a")])));
+            sending.await.expect_err("it waits");
+        }
+        session.close(will).await.expect("closed");
     }
-    turns
+    until("the will of the served one", async || has_will("served").await).await;
+    let _returned = log_in(other, &id("returns"), None).await;
+    sleep(Duration::from_secs(25)).await;
+    assert!(!has_will("dies").await);
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!((has_will("returns").await, has_will("dies").await), (false, true));
 }
 
 #[tokio::test(start_paused = true)]
@@ -33,15 +82,32 @@ async fn a_login_does_not_wait_behind_the_ends_of_connections() {
     let pump = id("pump-7");
     create(&cluster, &pump).await;
     let (former, _queue) = open(&cluster, &pump).await;
-    let turns = take_all_turns(&cluster, &pump, Lane::End).await;
+    let mut turns = take_all_turns(&cluster, &pump);
     let mut closing = Box::pin(former.close(None));
-    let waited = timeout(Duration::from_secs(1), &mut closing).await;
-    assert!(waited.is_err(), "the end has taken a turn of the logins");
+    let mut opening = Box::pin(log_in(&cluster, &pump, None));
+    assert!(timeout(Duration::from_secs(1), &mut closing).await.is_err());
+    assert!(timeout(Duration::from_secs(1), &mut opening).await.is_err());
 
-    let (session, _queue) = open(&cluster, &pump).await;
-    drop(turns);
+    turns.pop();
+    let (session, _queue) = timeout(Duration::from_secs(1), opening).await.expect("it goes first");
     closing.await.ok();
     session.append(vec![message("a")]).await.expect("the late end spares the new session");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_that_was_overtaken_in_the_queue_does_not_replace_the_later_one() {
+    let (Node { cluster, .. }, pump) = (start_in_memory(1).await.remove(0), id("pump-7"));
+    create(&cluster, &pump).await;
+    let mut turns = take_all_turns(&cluster, &pump);
+    let mut logins = [(); 2].map(|()| Box::pin(try_to_log_in(&cluster, &pump, None)));
+    for login in &mut logins {
+        assert!(timeout(Duration::from_secs(1), login).await.is_err());
+    }
+    turns.pop();
+    let [earlier, later] = logins;
+    let (session, _queue) = later.await.expect("it goes first");
+    assert!(matches!(earlier.await, Err(Error::Busy { .. })));
+    session.append(vec![message("a")]).await.expect("it is still live");
 }
 
 /// The hash of a token whose hint belongs to this shard.

@@ -14,7 +14,6 @@ use futures::future::join_all;
 use super::history::{paused_clock, send};
 use super::overload::take_all_turns;
 use super::*;
-use crate::overload::flow_control::Lane;
 use crate::reads::streams::GetOutages;
 use crate::storage::records::rules::alarms;
 use crate::storage::records::state;
@@ -85,13 +84,13 @@ async fn found_after(cluster: &Cluster, stopped: &[DeviceId], sent: Range<LogTim
 }
 
 /// Tries to send or to reconnect while its node has no turn for a minute. Afterwards it keeps sending.
-async fn wait_for_a_minute(cluster: &Cluster, device: &DeviceId, lane: Lane) {
+async fn wait_for_a_minute(cluster: &Cluster, device: &DeviceId, reconnects: bool) {
     let (session, _queue) = open(cluster, device).await;
     let sample = Content { body: SAMPLE.into(), ..Content::default() }.encode();
-    let turns = take_all_turns(cluster, device, lane).await;
+    let turns = take_all_turns(cluster, device);
     let trying = async {
         loop {
-            let has_failed = if matches!(lane, Lane::Control) {
+            let has_failed = if reconnects {
                 cluster.credentials(device).await.is_err()
             } else {
                 Box::pin(session.append(vec![sample.clone()])).await.is_err()
@@ -113,9 +112,7 @@ async fn a_device_that_waits_at_any_node_gets_no_alarm_and_a_stopped_one_gets_it
     let sent = began..cluster.now();
     let waiting = Box::pin(fleet(cluster, "waiting", 3)).await;
 
-    let lanes = [Lane::Message, Lane::Control, Lane::Message];
-    let waits =
-        (0..3).map(|n| Box::pin(wait_for_a_minute(&nodes[n].cluster, &waiting[n], lanes[n])));
+    let waits = (0..3).map(|n| Box::pin(wait_for_a_minute(&nodes[n].cluster, &waiting[n], n == 1)));
     join_all(waits).await;
     assert!(waiting.iter().all(|device| raised(cluster, device).is_none()));
 

@@ -325,8 +325,11 @@ impl Session {
         self.close_with(fault.into(), reply);
     }
 
-    /// The socket was closed or has failed. Packets received before are still processed.
+    /// The socket was closed or has failed. Packets received before are still processed, unless the client has given them up.
     pub fn handle_hang_up(&mut self, now: Now) {
+        if matches!(&self.phase, Phase::Live(live) if live.is_overdue(now.instant)) {
+            self.close(CloseReason::Lost);
+        }
         self.end(CloseReason::Lost, now);
     }
 

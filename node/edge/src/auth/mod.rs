@@ -155,7 +155,7 @@ impl Authenticator {
 
     /// How long a login continues although its client has hung up. A busy node drops it at once.
     pub fn login_grace(&self) -> Duration {
-        if self.cluster.is_busy() { Duration::ZERO } else { SLOW_LOGIN }
+        SLOW_LOGIN.saturating_sub(self.cluster.queue_delay())
     }
 
     /// Completes after [`Self::login_grace`]. On a busy node, the first poll completes it.

@@ -57,6 +57,9 @@ const REPLIES_MAX: usize = 256;
 /// the remaining time is over: the wall clock may be set meanwhile, and it goes on while the machine is suspended.
 const EXPIRY_NEAR: Duration = Duration::from_secs(30);
 
+/// A client that hangs up after it has waited this long for a PUBACK has given up.
+const PATIENCE_MIN: Duration = Duration::from_secs(5);
+
 #[derive(Debug)]
 pub(super) struct Live {
     device: DeviceId,
@@ -456,6 +459,24 @@ impl Live {
         let waiting = self.waiting.iter().filter(is_waiting).count();
         let InFlight::Telemetry(batch) = &self.in_flight else { return waiting };
         waiting + batch.iter().filter(|telemetry| telemetry.ack.is_none()).count()
+    }
+
+    /// Whether the client has waited long, and only for messages that it will send again after a hang-up.
+    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+        let batch = match &self.in_flight {
+            InFlight::Telemetry(batch) => &batch[..],
+            InFlight::Nothing => &[],
+            InFlight::ReadTwin(_)
+            | InFlight::PatchReported { .. }
+            | InFlight::Subscribe(_)
+            | InFlight::Unsubscribe(_)
+            | InFlight::Settle(_)
+            | InFlight::ReportCall(_) => return false,
+        };
+        let ack_of = |work: &Work| if let Work::Telemetry(it) = work { it.ack } else { None };
+        let mut acks = batch.iter().map(|it| it.ack).chain(self.waiting.iter().map(ack_of));
+        acks.next().flatten().is_some_and(|first| now >= first.received + PATIENCE_MIN)
+            && acks.all(|ack| ack.is_some())
     }
 
     fn acknowledge(&mut self, ack: Option<Ack>) {

@@ -798,6 +798,19 @@ fn a_lost_connection_is_given_up_when_the_cluster_does_not_answer() {
 }
 
 #[test]
+fn a_hang_up_after_a_long_wait_drops_only_messages_that_the_client_will_send_again() {
+    for (packet_id, closed) in [(Some(2), Some(CloseReason::Lost)), (None, None)] {
+        let mut device = Device::connected(Config::default());
+        device.publish(TELEMETRY, 1, b"x");
+        device.request();
+        device.send(publish(TELEMETRY, packet_id, b"y"));
+        device.pass(Duration::from_secs(5));
+        device.session.handle_hang_up(device.now);
+        assert_eq!(device.closed(), closed);
+    }
+}
+
+#[test]
 fn the_first_reason_to_end_counts_and_nothing_follows_it() {
     let mut device = Device::connected(Config::default());
     device.publish(TELEMETRY, 1, b"x");
