@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 
-use super::routing::names_a_tag;
+use super::path::names_a_tag;
 use super::{Datum, Expression, Path, Scope, Segment};
 use crate::document::{Object, Value};
 use crate::named::named;

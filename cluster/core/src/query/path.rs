@@ -57,3 +57,8 @@ impl Segment {
 pub(super) fn is_of_name(character: char) -> bool {
     character.is_alphanumeric() || matches!(character, '_' | '$' | '-')
 }
+
+/// `tags.site` is a tag of the twin in every condition. It never falls back to a part of the message, which the device chooses.
+pub(super) fn names_a_tag(path: &[Segment]) -> bool {
+    matches!(path, [Segment::Member(first), Segment::Member(_), ..] if first == "tags")
+}

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::budget::OverBudget;
 use super::fleet::Attribute;
+use super::path::names_a_tag;
 use super::{Datum, Expression, Name, ParseError, Scope, Segment};
 use crate::document::Value;
 use crate::named::named;
@@ -61,11 +62,6 @@ pub struct Message<'a> {
     pub body: Option<Value>,
     /// The twin of the device. `None`: there is none, or the condition does not ask for it.
     pub twin: Option<&'a dyn Scope<Attribute>>,
-}
-
-/// `tags.site` is a tag of the twin in every condition. It never falls back to a part of the message, which the device chooses.
-pub(super) fn names_a_tag(path: &[Segment]) -> bool {
-    matches!(path, [Segment::Member(first), Segment::Member(_), ..] if first == "tags")
 }
 
 impl Part {

@@ -6,7 +6,8 @@ use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use super::fleet::{Attribute, Row};
-use super::routing::{Message, Part, names_a_tag};
+use super::path::names_a_tag;
+use super::routing::{Message, Part};
 use super::{Datum, Name, Scope, Segment};
 use crate::document::Value;
 use crate::ids::{LogTime, stable_hash};

@@ -9,7 +9,8 @@ use crate::document::Value;
 use crate::ids::LogTime;
 use crate::named::named;
 
-const HOUR_MS: u64 = 3_600_000;
+pub const HOUR_MS: u64 = 3_600_000;
+pub const DAY_MS: u64 = 24 * HOUR_MS;
 /// A plausible time is at most this long before its message is received.
 pub const BEHIND_MS_MAX: u64 = 90 * 24 * HOUR_MS;
 /// A plausible time is at most this long after its message is received.

@@ -4,9 +4,8 @@
 
 use std::ops::RangeInclusive;
 
-use super::clock::{self, AHEAD_MS_MAX, BEHIND_MS_MAX, LATE_MS};
+use super::clock::{self, AHEAD_MS_MAX, BEHIND_MS_MAX, DAY_MS, LATE_MS};
 use super::layout::{Layout, TimeField};
-use super::rollup::DAY_MS;
 use super::samples::{Sample, is_time_key};
 use crate::ids::LogTime;
 

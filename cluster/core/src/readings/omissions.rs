@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use super::rollup::HOUR_MS;
+use super::clock::HOUR_MS;
 use super::samples::{self, Sample};
 use super::{Bucket, Grid, find};
 use crate::document::Value;

@@ -8,6 +8,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
+pub use super::clock::{DAY_MS, HOUR_MS};
 use super::import::name_hash;
 use super::last_values::LastValues;
 use super::omissions::{Cause, Omissions};
@@ -19,8 +20,6 @@ use crate::encoding::{Decoded, Encoded, Write};
 use crate::ids::{LogTime, Offset};
 use crate::query::Partial;
 
-pub const HOUR_MS: u64 = 3_600_000;
-pub const DAY_MS: u64 = 24 * HOUR_MS;
 /// Names of one device with rollups in one day. Further names have only their last value there.
 pub const NAMES_MAX: usize = 256;
 /// The limit of those further names, of the names in a day that is read from messages, and of a list of latest values.

@@ -1,3 +1,5 @@
+//! Tests the order of a window's queue, its size, and the waits that it reports.
+
 use std::pin::pin;
 
 use drover_core::ids::GroupId;

@@ -35,7 +35,7 @@ use super::files::Disk;
 use super::high_water::{self, HighWaterMarkFile, check_format, of_file, sync_folder};
 use super::tuning::{self, Settings};
 use super::usage::FreeSpace;
-use super::{import, scrub, stream_repair};
+use super::{import, scrub};
 use crate::storage::migration;
 use crate::storage::{
     Batch, Error, Export, Files, HighWaterMark, Import, OnDurable, OnFailure, Order, Record,
@@ -125,7 +125,7 @@ impl RocksStorage {
             HighWaterMarkFile::create(&high_water_path)?;
         }
         let high_water = HighWaterMarkFile::open(&high_water_path, failure.clone())?;
-        let db = stream_repair::take_over(open_tables(&settings, &db_path)?, &settings, &db_path)?;
+        let db = take_over(open_tables(&settings, &db_path)?, &settings, &db_path)?;
         // RocksDB does not sync the name of its own folder.
         sync_folder(&settings.folder).map_err(|error| of_file(&settings.folder, &error))?;
         let history = settings.folder.join("history");
@@ -347,9 +347,28 @@ impl Database {
     }
 }
 
+/// The repaired copy of the stream, in the folder of the store. It is empty if no record is left.
+pub(super) const STREAM_COPY: &str = "stream.sst";
+
+/// Puts that copy in place, if there is one. After a crash this begins again.
+fn take_over(mut db: DB, settings: &Settings, path: &Path) -> Result<DB, Error> {
+    let (folder, failed) = (&settings.folder, |error| of_rocksdb(&error));
+    let copy = folder.join(STREAM_COPY);
+    let Ok(metadata) = copy.metadata() else { return Ok(db) };
+    db.drop_cf(Table::Stream.name()).map_err(failed)?;
+    drop(db);
+    let db = open_tables(settings, path)?;
+    if metadata.len() > 0 {
+        let family = db.cf_handle(Table::Stream.name()).expect("opening has created it");
+        db.ingest_external_file_cf(family, vec![&copy]).map_err(failed)?;
+    }
+    fs::remove_file(&copy).and_then(|()| sync_folder(folder)).map_err(|it| of_file(&copy, &it))?;
+    Ok(db)
+}
+
 /// RocksDB opens a store only with all of its column families, and a newer build may have added some. They are ignored while they
 /// are empty. A store with records in one is refused, because snapshots and backups would leave them out.
-pub(super) fn open_tables(settings: &Settings, path: &Path) -> Result<DB, Error> {
+fn open_tables(settings: &Settings, path: &Path) -> Result<DB, Error> {
     let (options, failed) = (tuning::database(settings), |error| of_rocksdb(&error));
     let mut others = BTreeSet::new();
     if path.join("CURRENT").exists() {

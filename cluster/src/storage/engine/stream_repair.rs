@@ -3,18 +3,14 @@
 //! Deleting the records would not do: a compaction still reads their block, and then fails the whole store.
 
 use std::fs::{self, File};
-use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use rocksdb::{DB, SstFileWriter};
+use rocksdb::SstFileWriter;
 
-use super::db::{of_rocksdb, open_tables};
+use super::db::{STREAM_COPY, of_rocksdb};
 use super::high_water::{of_file, sync_folder};
 use super::{flipped_bit, tuning};
-use crate::storage::{Batch, Error, RocksStorage, Settings, Table, Write};
-
-/// The complete copy, in the folder of the store. It is empty if no record is left.
-const COPY: &str = "stream.sst";
+use crate::storage::{Batch, Error, RocksStorage, Table, Write};
 
 /// Adds a key and its value to the copy. Keys must ascend.
 pub(crate) type Keep<'a> = &'a mut dyn FnMut(Vec<u8>, Vec<u8>) -> Result<(), Error>;
@@ -83,25 +79,9 @@ impl RocksStorage {
             self.database.write(Batch { writes }, &tuning::synced())
         });
         let ended = match written {
-            Ok(()) => fs::rename(&draft, folder.join(COPY)),
+            Ok(()) => fs::rename(&draft, folder.join(STREAM_COPY)),
             Err(_) => fs::remove_file(&draft),
         };
         written.and(ended.and_then(|()| sync_folder(folder)).map_err(|it| of_file(folder, &it)))
     }
-}
-
-/// Puts the copy in place, if there is one. After a crash this begins again.
-pub(super) fn take_over(mut db: DB, settings: &Settings, path: &Path) -> Result<DB, Error> {
-    let (folder, failed) = (&settings.folder, |error| of_rocksdb(&error));
-    let copy = folder.join(COPY);
-    let Ok(metadata) = copy.metadata() else { return Ok(db) };
-    db.drop_cf(Table::Stream.name()).map_err(failed)?;
-    drop(db);
-    let db = open_tables(settings, path)?;
-    if metadata.len() > 0 {
-        let family = db.cf_handle(Table::Stream.name()).expect("opening has created it");
-        db.ingest_external_file_cf(family, vec![&copy]).map_err(failed)?;
-    }
-    fs::remove_file(&copy).and_then(|()| sync_folder(folder)).map_err(|it| of_file(&copy, &it))?;
-    Ok(db)
 }

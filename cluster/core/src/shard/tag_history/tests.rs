@@ -1,3 +1,5 @@
+//! Tests the former values of tags, and the periods in which they held.
+
 use super::*;
 use crate::alarm::Severity;
 use crate::definitions::Scope;
