@@ -204,8 +204,8 @@ impl Session {
         // A device that connects for one message wants to sleep again soon.
         session.flush();
         if opened.open(epoch, deliveries) {
-            // The client may have waited at the door, and be about to give up.
-            if cluster.shared.flow_control.is_overloaded() {
+            // The client may have waited at the door, and be about to give up. Other lag must not count: an excused end renews it.
+            if cluster.shared.flow_control.lag().delays_logins {
                 cluster.shared.sessions.note_late(shard, &session.device);
             }
             Ok(session)

@@ -110,6 +110,20 @@ async fn a_login_that_was_overtaken_in_the_queue_does_not_replace_the_later_one(
     session.append(vec![message("a")]).await.expect("it is still live");
 }
 
+#[tokio::test(start_paused = true)]
+async fn short_connections_do_not_keep_a_lag_alive() {
+    let grace = |config: &mut Config| config.limits.reconnect_grace = Duration::from_secs(30);
+    let (Node { cluster, .. }, pump) = (start_in_memory_with(1, grace).await.remove(0), id("pump"));
+    create(&cluster, &pump).await;
+    cluster.note_shed_login();
+    for _ in 0..30 {
+        let (session, _queue) = log_in(&cluster, &pump, None).await;
+        session.close(None).await.expect("closed");
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert!(!cluster.shared.flow_control.is_overloaded());
+}
+
 /// The hash of a token whose hint belongs to this shard.
 fn token_in(home: ShardId, byte: u8) -> [u8; 32] {
     let mut token = [byte; 32];
