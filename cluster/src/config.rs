@@ -74,6 +74,10 @@ impl Config {
         self.task_threads.clone().unwrap_or_else(Handle::current)
     }
 
+    pub(crate) fn device_runtime(&self) -> Handle {
+        self.device_threads.clone().unwrap_or_else(Handle::current)
+    }
+
     /// Defaults for everything but the node.
     pub fn new(node: NodeId) -> Self {
         Self {

@@ -148,6 +148,8 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(Endless("heartbeats"), heartbeat::run(shared()));
     cluster.spawn(Endless("timer delay"), heartbeat::measure_delay(shared()));
     cluster.spawn(Endless("queue delay"), crate::hub::overload::watch(cluster.detached()));
+    let reads = crate::hub::overload::read_in_turn(cluster.detached());
+    cluster.spawn_on(&cluster.shared.config.device_runtime(), Endless("reads"), reads);
     cluster.spawn(Endless("sealing"), seal::run(shared()));
     cluster.spawn(Endless("history upkeep"), Arc::clone(history).maintain());
     cluster.spawn_below_raft(Endless("history scrubber"), Arc::clone(history).scrub());

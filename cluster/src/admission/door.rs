@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Shared;
 use crate::metrics;
+use crate::overload::reads::Reads;
 
 /// How often the number of connections that may enter is set.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -36,6 +37,8 @@ pub trait Load: Debug + Send + Sync {
 
     /// Notes that a connection is kept waiting, so that the silence of its device raises no alarm.
     fn note_held(&self);
+
+    fn reads(&self) -> Arc<Reads>;
 }
 
 /// How many connections may enter in the next interval, after `entered` of `allowed` have in the last one.

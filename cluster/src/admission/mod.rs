@@ -21,6 +21,7 @@ mod subnet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use drover_core::backoff::Backoff;
@@ -45,6 +46,7 @@ pub use revocable_stream::RevocableStream;
 pub use subnet::Subnet;
 
 use crate::metrics::AdmissionMeters;
+use crate::overload::reads::{InTurn, Reader, poll_in_turn};
 use door::Door;
 use parking_lot::Mutex;
 use permits::{Denied, Number, Permits};
@@ -139,7 +141,8 @@ impl ConnectionLimiter {
         }
         self.shared.meters.accepted.increment(1);
         let (shared, lease) = (Arc::clone(&self.shared), Mutex::default());
-        Ok(ConnectionPermit { shared, number, address, told, lease })
+        let reader = self.load.as_ref().map(|load| Reader::new(load.reads()));
+        Ok(ConnectionPermit { shared, number, address, told, lease, reader })
     }
 
     /// Hands each socket that gets a permit to `admit`, which must not wait, until `stop`.
@@ -300,6 +303,7 @@ pub struct ConnectionPermit {
     told: CancellationToken,
     /// Set when the client has proved its identity.
     lease: Mutex<Option<PoolPermit>>,
+    reader: Option<Arc<Reader>>,
 }
 
 impl ConnectionPermit {
@@ -323,6 +327,10 @@ impl ConnectionPermit {
         if lease.as_ref().is_some_and(|lease| lease.holder() == holder) {
             return Ok(());
         }
+        // Operators and back ends are always read.
+        if let Some(reader) = &self.reader {
+            reader.take_turns(matches!(holder, Holder::Device(_)));
+        }
         self.shared.change(|permits| {
             let taken = match self.shared.authenticated.try_take(holder, 1) {
                 Ok(taken) => taken,
@@ -336,6 +344,25 @@ impl ConnectionPermit {
             *lease = Some(taken);
             Ok(())
         })
+    }
+
+    /// The connection's stream, which an overloaded node reads in its turn.
+    pub fn in_turn<S>(&self, stream: S) -> InTurn<S> {
+        InTurn::new(stream, self.reader.clone())
+    }
+
+    /// Polls a timer of the connection. In an overload it waits with the stream, so it ends no connection that was not read.
+    pub fn poll_in_turn<T>(
+        &self,
+        context: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        poll_in_turn(self.reader.as_ref(), context, poll)
+    }
+
+    /// How long the stream's latest bytes have waited for their turn.
+    pub fn unread_for(&self) -> Duration {
+        self.reader.as_ref().map(|reader| reader.waited()).unwrap_or_default()
     }
 
     pub fn is_proven(&self) -> bool {

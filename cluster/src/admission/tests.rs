@@ -8,6 +8,7 @@ use tokio::net::TcpSocket;
 use tokio::sync::{Notify, mpsc};
 
 use super::*;
+use crate::overload::reads::Reads;
 
 const LIMITS: Limits = Limits { unauthenticated: 8, authenticated: 4, authenticated_per_device: 2 };
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -166,6 +167,10 @@ impl Load for Arc<TestLoad> {
 
     fn note_held(&self) {
         self.noted.notify_one();
+    }
+
+    fn reads(&self) -> Arc<Reads> {
+        Arc::default()
     }
 }
 

@@ -21,6 +21,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use ractor::ActorRef;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
@@ -106,7 +107,16 @@ impl Cluster {
         task: Task,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        let task = self.shared.config.task_runtime().spawn(self.critical_tasks().watch(task, work));
+        self.spawn_on(&self.shared.config.task_runtime(), task, work);
+    }
+
+    pub(crate) fn spawn_on(
+        &self,
+        threads: &Handle,
+        task: Task,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let task = threads.spawn(self.critical_tasks().watch(task, work));
         self.node.tasks.lock().push(AbortOnDropHandle::new(task));
     }
 

@@ -3,6 +3,7 @@
 use std::future::ready;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::ids::{DeviceId, GroupId, ShardId};
@@ -13,7 +14,9 @@ use crate::admission::Load;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::overload::flow_control::UNHEARD_WAIT;
-use crate::overload::window::{Rank, Request, Turn};
+use crate::overload::queue::Rank;
+use crate::overload::reads::Reads;
+use crate::overload::window::{Request, Turn};
 use crate::raft::timer_coalescing::sleep_aligned;
 use crate::shard::router::Target;
 
@@ -27,6 +30,21 @@ impl Load for Cluster {
     fn note_held(&self) {
         self.note_shed_login();
     }
+
+    fn reads(&self) -> Arc<Reads> {
+        Arc::clone(&self.shared.flow_control.reads)
+    }
+}
+
+/// Lets waiting connections be read, unless requests queue at all groups. So one slow group does not hold up the devices of others.
+pub(crate) async fn read_in_turn(cluster: Cluster) {
+    let flow_control = &cluster.shared.flow_control;
+    let has_room = || {
+        let mut windows = flow_control.windows();
+        windows.retain(|group, _| cluster.has_leader(*group));
+        windows.is_empty() || windows.values().any(|window| !window.has_queue())
+    };
+    flow_control.reads.hand_out(has_room).await;
 }
 
 /// Measures the queueing delay, and reports the devices that wait long. It runs with Raft, because the devices' threads may be late.
@@ -46,8 +64,13 @@ pub(crate) async fn watch(cluster: Cluster) {
         if let Some((task, _)) = probe.take_if(|(task, _)| task.is_finished()) {
             (delay, probe) = (task.await.unwrap_or_default(), spawn_probe());
         }
-        if delay >= UNHEARD_WAIT {
+        let (unread, with_backlogs) = shared.flow_control.reads.look();
+        if delay.max(with_backlogs) >= UNHEARD_WAIT {
             cluster.note_shed_login();
+        }
+        // These clients have proved their identity, so no cap applies.
+        if with_backlogs >= UNHEARD_WAIT {
+            cluster.note_lag_in(None);
         }
         // An answer counts only when its task has run.
         let patience = shared.config.limits.deadline + delay;
@@ -64,7 +87,7 @@ pub(crate) async fn watch(cluster: Cluster) {
                 }
             }
         }
-        shared.flow_control.set_queue_delay(delay);
+        shared.flow_control.set_queue_delay(delay.max(unread));
         // Without the lag, a login at another node would publish the will of such a connection.
         for shard in shared.sessions.report_ends(|shard| shared.flow_control.is_calming(shard)) {
             shared.flow_control.note_lag(shard);

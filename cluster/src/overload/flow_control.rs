@@ -8,6 +8,7 @@ use drover_core::ids::{GroupId, ShardId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::reads::Reads;
 use super::window::Window;
 use crate::metrics;
 use crate::wire::delivery::Lag;
@@ -46,6 +47,7 @@ impl Signs {
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
     by_group: Mutex<BTreeMap<GroupId, Arc<Window>>>,
+    pub(crate) reads: Arc<Reads>,
     signs: Mutex<Signs>,
     queue_delay: Mutex<Duration>,
 }
@@ -98,6 +100,7 @@ impl FlowControl {
 
     pub(crate) fn set_queue_delay(&self, delay: Duration) {
         *self.queue_delay.lock() = delay;
+        self.reads.note_delay(delay);
         metrics::queue_delay(delay);
     }
 

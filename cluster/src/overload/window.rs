@@ -1,10 +1,9 @@
 //! A window limits the requests of devices that a node has in flight at one group, and decides which waiting request goes next.
 //!
-//! Its size follows the response time, as TCP's window follows the network. The queue is not in order of arrival, because in an
-//! overload all clients would then wait until they give up. It prefers the same devices again and again (decision 116).
+//! Its size follows the response time, as TCP's window follows the network (decision 116).
 //! A waiting request has no timer, so it costs nothing. [`Window::look`] watches all of them.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::flow_control::UNHEARD_WAIT;
+use super::queue::{Entry, Queue, Rank};
 use crate::error::Error;
 
 /// The first size of a window and its bounds, in single requests. Other work can make all answers slow, so a tiny window would
@@ -27,32 +27,11 @@ pub(crate) const BATCH: usize = 8;
 const QUICK: Duration = Duration::from_millis(250);
 /// An answer makes the window smaller for each multiple of this time that it took.
 const SLOW: Duration = Duration::from_millis(500);
-/// The turns of each device are counted anew after this time, which is half the patience of a usual client.
-const PERIOD: Duration = Duration::from_secs(10);
-/// The turns of a device in each round. They suffice for all that it sends after a login.
-const DEVICE_TURNS: u32 = 4;
-/// The same for all logins together. It covers those that the door of an overloaded node lets in.
-const LOGIN_TURNS: u32 = 32;
-/// After this time, the last device has become the first.
-const ROTATION: Duration = Duration::from_mins(10);
 /// A request that has waited this long while others were answered is in an overload.
 const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
 /// In an overload, a node may lose contact with a group for a moment. Its queue survives this long after the last answer.
 const CONTACT_GRACE: Duration = Duration::from_secs(5);
 const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Where a request stands in the queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rank {
-    /// The end of a connection that the next login must not overtake.
-    First,
-    Login,
-    /// The time since the device's login. The youngest goes first.
-    Age(Duration),
-}
-
-/// The round, the age in milliseconds, and the number of arrival. The least goes first.
-type Place = (u32, u64, u64);
 
 /// A request that has found no room.
 #[derive(Debug)]
@@ -66,8 +45,8 @@ pub(crate) struct Request {
 
 #[derive(Debug)]
 struct Waiter {
-    request: Request,
-    arrived: Instant,
+    shard: Option<ShardId>,
+    weight: usize,
     turn: oneshot::Sender<Turn>,
 }
 
@@ -89,45 +68,13 @@ struct State {
     in_flight: usize,
     /// When the group last answered. A refusal for lack of room or of a leader does not count.
     answered: Instant,
-    queue: BTreeMap<Place, Waiter>,
-    arrivals: u64,
-    period_end: Instant,
-    /// The requests that have queued in this period. `None` stands for all logins.
-    counts: HashMap<Option<DeviceId>, u32>,
-}
-
-impl State {
-    fn enqueue(&mut self, waiter: Waiter) {
-        let mut round = |of: Option<&DeviceId>, turns: u32| {
-            let count = self.counts.entry(of.cloned()).or_default();
-            *count += 1;
-            (*count - 1) / turns
-        };
-        let (round, age) = match waiter.request.rank {
-            Rank::First => (0, None),
-            Rank::Login => (round(None, LOGIN_TURNS), Some(Duration::ZERO)),
-            Rank::Age(age) => (round(Some(&waiter.request.device), DEVICE_TURNS), Some(age)),
-        };
-        // Ages are compared at a common time.
-        let rest = self.period_end.saturating_duration_since(waiter.arrived);
-        let age_ms = age.map_or(0, |age| 1 + (age + rest).as_millis() % ROTATION.as_millis());
-        self.arrivals += 1;
-        self.queue.insert((round, age_ms as u64, self.arrivals), waiter);
-    }
+    queue: Queue<DeviceId, Waiter>,
 }
 
 impl Default for Window {
     fn default() -> Self {
-        let now = Instant::now();
-        Self(Mutex::new(State {
-            size: START,
-            in_flight: 0,
-            answered: now,
-            queue: BTreeMap::new(),
-            arrivals: 0,
-            period_end: now + PERIOD,
-            counts: HashMap::new(),
-        }))
+        let (answered, queue) = (Instant::now(), Queue::default());
+        Self(Mutex::new(State { size: START, in_flight: 0, answered, queue }))
     }
 }
 
@@ -135,6 +82,11 @@ impl Window {
     pub(crate) fn is_full(&self) -> bool {
         let state = self.0.lock();
         state.in_flight >= state.size
+    }
+
+    /// Whether a request waits that is no part of a backlog.
+    pub(crate) fn has_queue(&self) -> bool {
+        self.0.lock().queue.has_first_round()
     }
 
     /// A turn, if the window has room. Then no request waits.
@@ -151,8 +103,13 @@ impl Window {
     ) -> Option<Turn> {
         let (arrived, (turn, granted)) = (Instant::now(), oneshot::channel());
         {
-            let mut state = self.0.lock();
-            state.enqueue(Waiter { request, arrived, turn });
+            let (mut state, Request { device, shard, rank, weight }) = (self.0.lock(), request);
+            state.queue.push(Entry {
+                owner: device,
+                rank,
+                arrived,
+                item: Waiter { shard, weight, turn },
+            });
             self.grant(state);
         }
         let turn = granted.await.ok()?;
@@ -170,30 +127,25 @@ impl Window {
     /// Call it several times a second. Requests fail if they have waited for `patience`, and the group has answered none meanwhile.
     pub(crate) fn look(&self, patience: Duration) -> Waits {
         let (mut state, now, mut waits) = (self.0.lock(), Instant::now(), Waits::default());
-        if now >= state.period_end {
-            (state.period_end, state.counts) = (now + PERIOD, HashMap::new());
-            for waiter in std::mem::take(&mut state.queue).into_values() {
-                if !waiter.turn.is_closed() {
-                    state.enqueue(waiter);
-                }
-            }
-        }
+        state.queue.renew(now, |waiter| !waiter.turn.is_closed());
         let answered = state.answered;
-        state.queue.retain(|(round, ..), Waiter { request, arrived, turn }| {
-            let (waited, is_login) = (now - *arrived, request.rank == Rank::Login);
-            let is_longest = (*round == 0 || is_login) && waited > waits.delay;
-            let late = Some((request.shard, is_login))
-                .filter(|it| waited >= UNHEARD_WAIT && !waits.late.contains(it));
-            // Asking each of thousands would cost a cache miss.
-            if (is_longest || late.is_some()) && turn.is_closed() {
-                return false;
-            }
-            if is_longest {
-                waits.delay = waited;
-            }
-            waits.late.extend(late);
-            now < answered.max(*arrived) + patience
-        });
+        state.queue.retain(
+            |Entry { rank, arrived, item: Waiter { shard, turn, .. }, .. }, is_first_round| {
+                let (waited, is_login) = (now - *arrived, *rank == Rank::Login);
+                let is_longest = (is_first_round || is_login) && waited > waits.delay;
+                let late = Some((*shard, is_login))
+                    .filter(|it| waited >= UNHEARD_WAIT && !waits.late.contains(it));
+                // Asking each of thousands would cost a cache miss.
+                if (is_longest || late.is_some()) && turn.is_closed() {
+                    return false;
+                }
+                if is_longest {
+                    waits.delay = waited;
+                }
+                waits.late.extend(late);
+                now < answered.max(*arrived) + patience
+            },
+        );
         waits
     }
 
@@ -205,10 +157,10 @@ impl Window {
     fn grant(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut granted = Vec::new();
         while state.in_flight < state.size
-            && let Some((_, waiter)) = state.queue.pop_first()
+            && let Some(Entry { item: waiter, .. }) = state.queue.pop()
         {
             if !waiter.turn.is_closed() {
-                granted.push((waiter.turn, self.turn(&mut state, waiter.request.weight)));
+                granted.push((waiter.turn, self.turn(&mut state, waiter.weight)));
             }
         }
         // A turn that nobody takes is dropped, which needs the lock.

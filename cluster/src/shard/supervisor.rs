@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_core::ids::{GroupId, NodeId, ShardId};
 use ractor::{Actor, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::error;
@@ -125,7 +124,7 @@ impl Hosted {
         let requests = RequestLimiter::new(limits.group_requests_max, limits.node_bytes_max);
         let calls = RequestLimiter::new(limits.group_calls_max, limits.node_bytes_max);
         let (storage, clock) = (Arc::clone(&shared.storage), Arc::clone(&shared.clock));
-        let runtime = shared.config.device_threads.clone().unwrap_or_else(Handle::current);
+        let runtime = shared.config.device_runtime();
         let intake = Arc::new(Intake::new(group, Arc::clone(&queue), storage, clock, runtime));
         Self { group: group.clone(), queue, intake, owners, requests, calls }
     }

@@ -197,7 +197,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Connection<S> {
 
     fn check_time(&mut self, context: &mut Context<'_>) -> bool {
         let deadline = self.client.transport.lock().deadline().min(self.next_check);
-        if poll_deadline(self.timer.as_mut(), deadline, context).is_pending() {
+        let (timer, permit) = (self.timer.as_mut(), &self.client.peer.permit);
+        if permit.poll_in_turn(context, |it| poll_deadline(timer, deadline, it)).is_pending() {
             return false;
         }
         let now = Instant::now();

@@ -124,7 +124,7 @@ impl Server {
 async fn over_tcp(arrival: Accepted, hub: Arc<Hub>) {
     let meeting = arrival.handshake(hub.config.connect_timeout, |socket| ready(Ok(socket)));
     if let Some(Ok((socket, permit))) = hub.stop.run_until_cancelled(Box::pin(meeting)).await {
-        connection::run(socket, Peer::without_tls(permit), hub).await;
+        connection::run(permit.in_turn(socket), Peer::without_tls(permit), hub).await;
     }
 }
 
@@ -134,7 +134,7 @@ async fn over_tls(acceptor: TlsAcceptor, arrival: Accepted, hub: Arc<Hub>) {
         let within = hub.config.handshake_timeout;
         let note = |address, reason: &str| hub.authenticator.note_stranger(None, address, reason);
         let (stream, peer) = tls_handshake(&acceptor, arrival, within, note).await.ok()?;
-        Some((Box::new(stream), peer))
+        Some((Box::new(peer.permit.in_turn(stream)), peer))
     });
     if let Some(Some((stream, peer))) = hub.stop.run_until_cancelled(handshake).await {
         connection::run(stream, peer, hub).await;

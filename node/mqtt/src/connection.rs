@@ -212,6 +212,12 @@ impl<S: Stream> Connection<S> {
         {
             return Poll::Ready(Event::HungUp);
         }
+        // The same holds for the messages of a client that has waited unread.
+        if !self.peer.permit.unread_for().is_zero()
+            && let event @ Poll::Ready(_) = self.poll_read(context)
+        {
+            return event;
+        }
         if let Some(in_flight) = &mut self.in_flight
             && let Poll::Ready(answer) = in_flight.as_mut().poll(context)
         {
@@ -232,10 +238,8 @@ impl<S: Stream> Connection<S> {
         if self.socket.poll_write(context).is_ready() {
             return Poll::Ready(Event::Moved);
         }
-        if self.session.wants_packets()
-            && let Poll::Ready(is_open) = self.socket.poll_read(context)
-        {
-            return Poll::Ready(if is_open { Event::Moved } else { Event::HungUp });
+        if let event @ Poll::Ready(_) = self.poll_read(context) {
+            return event;
         }
         // Only the cluster or the client ends a login.
         if self.session.opening_since().is_some() {
@@ -245,6 +249,14 @@ impl<S: Stream> Connection<S> {
             return Poll::Ready(Event::Stop);
         }
         self.poll_time(context).map(|()| Event::Time)
+    }
+
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Event> {
+        if !self.session.wants_packets() {
+            return Poll::Pending;
+        }
+        let is_open = ready!(self.socket.poll_read(context));
+        Poll::Ready(if is_open { Event::Moved } else { Event::HungUp })
     }
 
     /// Ready when the client has given up the login that began at `since`.
@@ -294,7 +306,7 @@ impl<S: Stream> Connection<S> {
             Event::Revoked => self.session.handle_failure(CloseReason::Revoked),
             Event::CrowdedOut => self.session.handle_failure(CloseReason::CrowdedOut),
             Event::Moved => {}
-            Event::HungUp => self.session.handle_hang_up(now),
+            Event::HungUp => self.session.handle_hang_up(now, self.peer.permit.unread_for()),
             Event::Time if self.unread_deadline().is_some_and(|it| it <= now.instant) => {
                 self.session.handle_failure(CloseReason::Unread);
             }
@@ -307,10 +319,10 @@ impl<S: Stream> Connection<S> {
     }
 
     fn poll_time(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        match self.session.deadline().into_iter().chain(self.unread_deadline()).min() {
-            Some(deadline) => poll_deadline(self.timer.as_mut(), deadline, context),
-            None => Poll::Pending,
-        }
+        let deadline = self.session.deadline().into_iter().chain(self.unread_deadline()).min();
+        let Some(deadline) = deadline else { return Poll::Pending };
+        let timer = self.timer.as_mut();
+        self.peer.permit.poll_in_turn(context, |it| poll_deadline(timer, deadline, it))
     }
 
     /// When a device that does not read is disconnected.

@@ -136,7 +136,7 @@ impl Server {
             names: &[b"x-amzn-mqtt-ca", b"mqtt"],
             serve: Arc::new(move |stream, peer| {
                 let shared = &server.shared;
-                let work = connection::run(stream, peer, Arc::clone(shared));
+                let work = connection::run(peer.permit.in_turn(stream), peer, Arc::clone(shared));
                 shared.tasks.spawn(counted(Arc::clone(shared), work));
             }),
         }
@@ -167,7 +167,7 @@ async fn over_tcp(arrival: Accepted, shared: Arc<ServerContext>) {
     let meeting = arrival.handshake(shared.config.connect_timeout, |socket| ready(Ok(socket)));
     match shared.stop.run_until_cancelled(Box::pin(meeting)).await {
         Some(Ok((socket, permit))) => {
-            connection::run(socket, Peer::without_tls(permit), shared).await;
+            connection::run(permit.in_turn(socket), Peer::without_tls(permit), shared).await;
         }
         Some(Err(HandshakeError::TooLong)) => Meters::closed(CloseReason::ConnectTimeout),
         Some(Err(HandshakeError::Replaced)) => Meters::closed(CloseReason::CrowdedOut),
@@ -182,7 +182,9 @@ async fn over_tls(acceptor: TlsAcceptor, arrival: Accepted, shared: Arc<ServerCo
     // Boxed, so that the memory of the handshake is freed when it is complete.
     let handshake = Box::pin(tls_handshake(&acceptor, arrival, within, note));
     match shared.stop.run_until_cancelled(handshake).await {
-        Some(Ok((stream, peer))) => connection::run(stream, peer, shared).await,
+        Some(Ok((stream, peer))) => {
+            connection::run(peer.permit.in_turn(stream), peer, shared).await;
+        }
         Some(Err(HandshakeError::Replaced)) => Meters::closed(CloseReason::CrowdedOut),
         Some(Err(HandshakeError::TooLong | HandshakeError::Failed(_))) => {
             Meters::closed(CloseReason::HandshakeFailed);

@@ -326,8 +326,10 @@ impl Session {
     }
 
     /// The socket was closed or has failed. Packets received before are still processed, unless the client has given them up.
-    pub fn handle_hang_up(&mut self, now: Now) {
-        if matches!(&self.phase, Phase::Live(live) if live.is_overdue(now.instant)) {
+    ///
+    /// `unread`: how long the last bytes had waited in the socket.
+    pub fn handle_hang_up(&mut self, now: Now, unread: Duration) {
+        if matches!(&self.phase, Phase::Live(live) if live.is_overdue(now.instant, unread)) {
             self.close(CloseReason::Lost);
         }
         self.end(CloseReason::Lost, now);

@@ -7,6 +7,7 @@ use futures::future::{FutureExt as _, join_all};
 use tokio::time::timeout;
 
 use super::*;
+use crate::overload::queue::{LOGIN_TURNS, PERIOD};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 

@@ -24,7 +24,7 @@ use futures::future::Either;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
@@ -36,6 +36,7 @@ use tracing::debug;
 
 use super::Connection;
 use super::api_reads::ApiReads;
+use super::timer::TimerInTurn;
 use crate::azure::header_case::spell;
 use crate::azure::paths;
 
@@ -166,7 +167,8 @@ async fn answer_all<S>(stream: S, peer: Peer, shared: &Arc<Shared>)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let stream = RevocableStream::new(stream, Arc::clone(&peer.permit));
+    let stream = RevocableStream::new(peer.permit.in_turn(stream), Arc::clone(&peer.permit));
+    let timer = TimerInTurn(Arc::clone(&peer.permit));
     let (address, login) = (peer.address, CachedLogin::default());
     let (handle, reads) = (Connection::new(shared.tls.is_some()), Arc::new(ApiReads::default()));
     let (of_requests, server, of_service) =
@@ -187,7 +189,7 @@ where
         })
     });
     let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
+        .timer(timer)
         .header_read_timeout(shared.limits.head_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
         .preserve_header_case(true)

@@ -8,6 +8,7 @@ mod connection;
 mod landing_page;
 mod listener;
 mod registrations;
+mod timer;
 
 pub(crate) use connection::Connection;
 pub use landing_page::{Endpoints, landing_page};

@@ -175,7 +175,10 @@ impl Connection {
         }
         let deadline = session.deadline();
         let deadline = self.unread_deadline().map_or(deadline, |unread| unread.min(deadline));
-        poll_deadline(self.timer.as_mut(), deadline, context).map(|()| Event::Progress)
+        let (timer, permit) = (self.timer.as_mut(), &self.peer.permit);
+        permit
+            .poll_in_turn(context, |it| poll_deadline(timer, deadline, it))
+            .map(|()| Event::Progress)
     }
 
     /// When a client that does not read is disconnected.

@@ -462,7 +462,7 @@ impl Live {
     }
 
     /// Whether the client has waited long, and only for messages that it will send again after a hang-up.
-    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+    pub(super) fn is_overdue(&self, now: Instant, unread: Duration) -> bool {
         let batch = match &self.in_flight {
             InFlight::Telemetry(batch) => &batch[..],
             InFlight::Nothing => &[],
@@ -475,7 +475,7 @@ impl Live {
         };
         let ack_of = |work: &Work| if let Work::Telemetry(it) = work { it.ack } else { None };
         let mut acks = batch.iter().map(|it| it.ack).chain(self.waiting.iter().map(ack_of));
-        acks.next().flatten().is_some_and(|first| now >= first.received + PATIENCE_MIN)
+        acks.next().flatten().is_some_and(|first| unread.max(now - first.received) >= PATIENCE_MIN)
             && acks.all(|ack| ack.is_some())
     }
 

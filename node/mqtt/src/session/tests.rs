@@ -735,7 +735,7 @@ fn every_other_end_sends_the_will_once() {
     let ends: [(End, CloseReason); 6] = [
         (
             |device| {
-                device.session.handle_hang_up(device.now);
+                device.session.handle_hang_up(device.now, Duration::ZERO);
                 device.request();
             },
             CloseReason::Lost,
@@ -790,7 +790,7 @@ fn a_lost_connection_is_given_up_when_the_cluster_does_not_answer() {
     let mut device = Device::connected(Config::default());
     device.publish(TELEMETRY, 1, b"x");
     device.request();
-    device.session.handle_hang_up(device.now);
+    device.session.handle_hang_up(device.now, Duration::ZERO);
     device.pass(Duration::from_secs(9));
     assert_eq!(device.closed(), None);
     device.pass(Duration::from_secs(1));
@@ -799,13 +799,16 @@ fn a_lost_connection_is_given_up_when_the_cluster_does_not_answer() {
 
 #[test]
 fn a_hang_up_after_a_long_wait_drops_only_messages_that_the_client_will_send_again() {
-    for (packet_id, closed) in [(Some(2), Some(CloseReason::Lost)), (None, None)] {
+    let lost = Some(CloseReason::Lost);
+    for (packet_id, read_s, unread_s, closed) in
+        [(Some(2), 5, 0, lost), (Some(2), 0, 5, lost), (Some(2), 4, 4, None), (None, 5, 5, None)]
+    {
         let mut device = Device::connected(Config::default());
         device.publish(TELEMETRY, 1, b"x");
         device.request();
         device.send(publish(TELEMETRY, packet_id, b"y"));
-        device.pass(Duration::from_secs(5));
-        device.session.handle_hang_up(device.now);
+        device.pass(Duration::from_secs(read_s));
+        device.session.handle_hang_up(device.now, Duration::from_secs(unread_s));
         assert_eq!(device.closed(), closed);
     }
 }
@@ -1053,7 +1056,7 @@ fn an_empty_answer_is_null_and_one_that_is_no_json_is_reported_as_bad() {
 fn a_call_that_cannot_be_sent_is_given_back() {
     let mut deaf = Device::listening(&[(Channel::DesiredPatches, Qos::AtMostOnce)]);
     let mut leaving = Device::listening(&[(Channel::Methods, Qos::AtMostOnce)]);
-    leaving.session.handle_hang_up(leaving.now);
+    leaving.session.handle_hang_up(leaving.now, Duration::ZERO);
     for device in [&mut deaf, &mut leaving] {
         device.session.handle_delivery(Some(call(7)));
         let report = CallReport::NotSent;
