@@ -1,5 +1,8 @@
 //! Tests which connections a busy node reads, and in which order.
 
+use std::future::poll_fn;
+use std::pin::pin;
+
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -63,7 +66,7 @@ async fn a_busy_node_reads_operators_at_once_and_the_youngest_device_first() -> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_waits_is_read_before_its_keep_alive_ends_it() -> io::Result<()> {
+async fn a_connection_whose_task_wakes_for_another_reason_is_read_at_once() -> io::Result<()> {
     let mut node = Busy::start();
     let mut client = node.connect(true, 10 * SECOND).await;
     client.write_u8(b'a').await?;
@@ -79,4 +82,20 @@ async fn a_calm_node_reads_at_once() -> io::Result<()> {
     node.connect(true, HOUR).await.write_u8(b'a').await?;
     assert_eq!(node.read_within(SECOND).await, "a");
     Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timer_waits_for_the_turn_of_its_connection() {
+    let node = Busy::start();
+    let reader = Reader::new(Arc::clone(&node.reads));
+    reader.take_turns(true);
+    let connection = tokio::spawn(async move {
+        let mut timer = pin!(sleep(SECOND));
+        poll_fn(|context| poll_in_turn(Some(&reader), context, |it| timer.as_mut().poll(it))).await;
+        reader.waited()
+    });
+    sleep(7 * SECOND).await;
+    assert!(!connection.is_finished());
+    node.has_room.store(true, Ordering::Relaxed);
+    assert_eq!(connection.await.map(|waited| waited.as_secs()).ok(), Some(6));
 }
