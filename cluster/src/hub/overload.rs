@@ -64,12 +64,12 @@ pub(crate) async fn watch(cluster: Cluster) {
         if let Some((task, _)) = probe.take_if(|(task, _)| task.is_finished()) {
             (delay, probe) = (task.await.unwrap_or_default(), spawn_probe());
         }
-        let (unread, with_backlogs) = shared.flow_control.reads.look();
-        if delay.max(with_backlogs) >= UNHEARD_WAIT {
+        let (unread, longest_unread) = shared.flow_control.reads.look();
+        if delay.max(longest_unread) >= UNHEARD_WAIT {
             cluster.note_shed_login();
         }
         // These clients have proved their identity, so no cap applies.
-        if with_backlogs >= UNHEARD_WAIT {
+        if longest_unread >= UNHEARD_WAIT {
             cluster.note_lag_in(None);
         }
         // An answer counts only when its task has run.

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The turns of each device are counted anew after this time, which is half the patience of a usual client.
-pub(super) const PERIOD: Duration = Duration::from_secs(10);
+/// A usual client gives its connection up after this time without an answer.
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+/// The turns of each device are counted anew after this time.
+pub(super) const PERIOD: Duration = Duration::from_secs(PATIENCE.as_secs() / 2);
 /// The turns of a device in each round. They suffice for all that it sends after a login.
 const DEVICE_TURNS: u32 = 4;
 /// The same for all logins together. It covers those that the door of an overloaded node lets in.

@@ -3,6 +3,7 @@
 //! The news that a socket is readable, or that a connection's timer has expired, waits in a [`Queue`] and does not wake the task.
 //! A task that wakes for another reason, such as an answer of the cluster, reads as usual.
 
+use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use super::queue::{Entry, Queue, Rank};
+use super::queue::{Entry, PATIENCE, Queue, Rank};
 
 /// From this queueing delay on, connections are read in turn.
 const BUSY_DELAY: Duration = Duration::from_millis(250);
@@ -30,26 +31,42 @@ const ROOM_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Reads {
     is_busy: AtomicBool,
     readers: AtomicU64,
-    queue: Mutex<Queue<u64, Arc<Reader>>>,
-    queued: Notify,
+    waiting: Mutex<Waiting>,
+    has_work: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    queue: Queue<u64, Arc<Reader>>,
+    /// Those whose clients have probably given up, with their arrivals. Ending a connection costs as much as several messages.
+    /// So they wait until the node is not busy, and new logins get the spare time.
+    overdue: VecDeque<(Instant, Arc<Reader>)>,
 }
 
 impl Reads {
     pub(crate) fn note_delay(&self, delay: Duration) {
-        self.is_busy.store(delay >= BUSY_DELAY, Ordering::Relaxed);
+        let is_busy = delay >= BUSY_DELAY;
+        self.is_busy.store(is_busy, Ordering::Relaxed);
+        if !is_busy && !self.waiting.lock().overdue.is_empty() {
+            self.has_work.notify_one();
+        }
     }
 
-    /// The longest wait without that of backlogs, and with it. Call it several times a second.
+    /// The longest wait without backlogs and overdue connections, and with them. Call it several times a second.
     pub(crate) fn look(&self) -> (Duration, Duration) {
-        let (mut queue, now) = (self.queue.lock(), Instant::now());
-        let (mut first, mut all) = (now, now);
+        let (Waiting { queue, overdue }, now) = (&mut *self.waiting.lock(), Instant::now());
+        let (mut first, mut all) = (now, overdue.front().map_or(now, |(arrived, _)| *arrived));
         queue.renew(now, |_| true);
-        queue.retain(|entry, is_first_round| {
-            all = all.min(entry.arrived);
-            if is_first_round {
-                first = first.min(entry.arrived);
+        queue.retain(|Entry { arrived, item, .. }, is_first_round| {
+            all = all.min(*arrived);
+            let is_overdue = now >= *arrived + PATIENCE;
+            if is_overdue {
+                forget_closed(overdue);
+                overdue.push_back((*arrived, Arc::clone(item)));
+            } else if is_first_round {
+                first = first.min(*arrived);
             }
-            true
+            !is_overdue
         });
         (now - first, now - all)
     }
@@ -60,18 +77,32 @@ impl Reads {
             while !has_room() {
                 sleep(ROOM_INTERVAL).await;
             }
-            let batch: Vec<_> = {
-                let mut queue = self.queue.lock();
-                std::iter::from_fn(|| queue.pop()).take(BATCH).collect()
-            };
-            let now = Instant::now();
-            for Entry { arrived, item: reader, .. } in &batch {
+            let (batch, now) = (self.next_batch(), Instant::now());
+            for (arrived, reader) in &batch {
                 reader.waited_ms.store((now - *arrived).as_millis() as u32, Ordering::Relaxed);
                 reader.is_queued.store(false, Ordering::SeqCst);
                 reader.task.wake();
             }
-            if batch.is_empty() { self.queued.notified().await } else { yield_now().await }
+            if batch.is_empty() { self.has_work.notified().await } else { yield_now().await }
         }
+    }
+
+    fn next_batch(&self) -> Vec<(Instant, Arc<Reader>)> {
+        let Waiting { queue, overdue } = &mut *self.waiting.lock();
+        let is_busy = self.is_busy.load(Ordering::Relaxed);
+        let next = || {
+            let queued = queue.pop().map(|entry| (entry.arrived, entry.item));
+            queued.or_else(|| overdue.pop_front_if(|_| !is_busy))
+        };
+        std::iter::from_fn(next).take(BATCH).collect()
+    }
+}
+
+/// Keeps the list from growing with connections that were replaced meanwhile.
+fn forget_closed(overdue: &mut VecDeque<(Instant, Arc<Reader>)>) {
+    if overdue.len() == overdue.capacity() {
+        overdue.retain(|(_, reader)| Arc::strong_count(reader) > 1);
+        overdue.reserve(overdue.len());
     }
 }
 
@@ -119,8 +150,8 @@ impl ArcWake for Reader {
         } else if !this.is_queued.swap(true, Ordering::SeqCst) {
             let (arrived, item) = (Instant::now(), Arc::clone(this));
             let rank = Rank::Age(arrived - this.opened);
-            reads.queue.lock().push(Entry { owner: this.number, rank, arrived, item });
-            reads.queued.notify_one();
+            reads.waiting.lock().queue.push(Entry { owner: this.number, rank, arrived, item });
+            reads.has_work.notify_one();
         }
     }
 }

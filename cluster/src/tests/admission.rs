@@ -1,13 +1,16 @@
 //! Admission control: the priority of leader tasks, the queueing delay, and the waits of logins (decision 116).
 
+use std::net::Ipv4Addr;
+
 use drover_core::definitions::Kind;
 use drover_core::documents::{members, text};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::runtime::{Builder, Handle};
 
 use super::history::paused_clock;
 use super::overload::{log_in, take_all_turns};
 use super::*;
-use crate::admission::Load as _;
+use crate::admission::{ConnectionLimiter, Holder, Limits, Load as _};
 use crate::storage::records::rules::alarms;
 use crate::storage::records::state;
 use crate::wire::message::Content;
@@ -86,4 +89,32 @@ async fn a_login_that_is_given_up_in_its_queue_costs_no_change_and_no_announceme
     let epoch = cluster.known_epoch(home, &pump);
     drop(turns);
     assert_eq!(open(&cluster, &pump).await.0.epoch(), epoch.next());
+}
+
+#[tokio::test(start_paused = true)]
+async fn while_requests_queue_a_back_end_is_read_and_a_device_waits_as_a_lag() {
+    let nodes = start_in_memory_with(1, |config| config.limits.deadline = Duration::from_mins(5));
+    let (Node { cluster, .. }, pump) = (nodes.await.remove(0), id("pump-7"));
+    let limits = Limits { unauthenticated: 8, authenticated: 8, authenticated_per_device: 2 };
+    let port = ConnectionLimiter::new("test", limits).shedding(cluster.clone());
+    let turns = take_all_turns(&cluster, &pump);
+    let mut waiting = Box::pin(cluster.credentials(&pump));
+    assert!(timeout(Duration::from_secs(1), &mut waiting).await.is_err());
+
+    let mut reads = Vec::new();
+    for holder in [Holder::MqttUser("app".into()), Holder::device(&pump), Holder::device(&pump)] {
+        let permit = port.admit(Ipv4Addr::LOCALHOST.into()).expect("a permit");
+        permit.prove(&holder).expect("room");
+        let (mut client, socket) = duplex(8);
+        reads.push(tokio::spawn(async move { permit.in_turn(socket).read_u8().await.ok() }));
+        sleep(Duration::from_secs(1)).await;
+        client.write_u8(7).await.expect("room");
+    }
+    sleep(Duration::from_secs(3)).await;
+    assert!(reads[0].is_finished() && !reads[2].is_finished());
+    assert!(cluster.shared.flow_control.lag().delays_logins);
+    drop((waiting, turns));
+    for read in reads {
+        assert_eq!(read.await.ok(), Some(Some(7)));
+    }
 }

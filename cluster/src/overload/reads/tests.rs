@@ -99,3 +99,20 @@ async fn a_timer_waits_for_the_turn_of_its_connection() {
     node.has_room.store(true, Ordering::Relaxed);
     assert_eq!(connection.await.map(|waited| waited.as_secs()).ok(), Some(6));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_overdue_connection_is_no_queueing_delay_and_waits_until_the_node_is_calm()
+-> io::Result<()> {
+    let mut node = Busy::start();
+    let (mut old, mut young) = (node.connect(true, HOUR).await, node.connect(true, HOUR).await);
+    young.write_u8(b'y').await?;
+    sleep(PATIENCE).await;
+    assert_eq!(node.reads.look(), (Duration::ZERO, PATIENCE));
+    old.write_u8(b'o').await?;
+    node.has_room.store(true, Ordering::Relaxed);
+    assert_eq!(node.read_within(SECOND).await, "o");
+    assert_eq!(node.reads.look(), (Duration::ZERO, PATIENCE + SECOND));
+    node.reads.note_delay(Duration::ZERO);
+    assert_eq!(node.read_within(SECOND).await, "y");
+    Ok(())
+}
