@@ -213,6 +213,12 @@ impl Group {
         Ok(response)
     }
 
+    /// Refuses all entries until the result is dropped, as a leader does whose lease has expired.
+    #[cfg(test)]
+    pub(crate) async fn refuse_entries(&self) -> impl Sized + '_ {
+        self.inner.under_way.write().await
+    }
+
     async fn write(&self, proposal: Proposal) -> Result<Response, Error> {
         let written = self.inner.raft.client_write(proposal).await;
         let response = written.map_err(|error| match error {

@@ -105,6 +105,7 @@ impl Actor for ShardActor {
             ShardMsg::NodesPresent(present) => state.nodes_present(&present),
             ShardMsg::Recorded(connected) => state.recorded(connected),
             ShardMsg::NotLive(device, epoch) => state.forget(&device, epoch),
+            ShardMsg::NotCommitted(device) => state.disconnects.propose_again(&device),
             ShardMsg::CommandsDue => state.mailbox_timer.run(&myself, &state.context),
             ShardMsg::TimeSet => {
                 state.mailbox_timer.run(&myself, &state.context);

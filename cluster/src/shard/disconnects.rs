@@ -109,6 +109,13 @@ impl Disconnects {
         }
     }
 
+    /// Makes the next [`Self::end_overdue`] repeat the [`Interrupt`]. Without it, the device's return would publish its will.
+    pub(crate) fn propose_again(&mut self, device: &DeviceId) {
+        if let Some(lost) = self.lost.get_mut(device) {
+            (lost.is_noted, self.next_due) = (false, Some(Instant::now()));
+        }
+    }
+
     /// Restarts all grace periods, because the hub keeps devices from reconnecting.
     pub(crate) fn postpone(&mut self) {
         self.postponed = Some(Instant::now());
@@ -172,10 +179,13 @@ fn propose(
     let Some(answer) = context.propose_own(limiter, device.clone(), change) else { return false };
     let (shard, device) = (context.owner.clone(), device.clone());
     tokio::spawn(async move {
-        // Success shows in the effects. An end that was lost is proposed again.
-        if let Ok(Err(Failure::Refused(_))) = answer.await {
-            drop(shard.send_message(ShardMsg::NotLive(device, epoch)));
-        }
+        let message = match answer.await {
+            // Success shows in the effects.
+            Ok(Ok(_)) => return,
+            Ok(Err(Failure::Refused(_))) => ShardMsg::NotLive(device, epoch),
+            Ok(Err(_)) | Err(_) => ShardMsg::NotCommitted(device),
+        };
+        drop(shard.send_message(message));
     });
     true
 }

@@ -143,6 +143,8 @@ pub(crate) enum ShardMsg {
     Recorded(Vec<Connected>),
     /// From its own proposal to end a connection: there is no such connection any more.
     NotLive(DeviceId, SessionEpoch),
+    /// From the same: it may not be in the log. An overloaded leader can refuse entries without losing its term.
+    NotCommitted(DeviceId),
     /// From its own timer: a mailbox may be due.
     CommandsDue,
     /// From the node: the time has jumped, or is known from now on.

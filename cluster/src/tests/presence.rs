@@ -301,6 +301,30 @@ async fn a_device_that_was_kept_waiting_leaves_no_will_while_its_node_has_not_re
     assert_eq!(page.expect("a page").messages, []);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_device_that_was_kept_waiting_leaves_no_will_although_its_leader_has_refused_entries() {
+    let grace = |config: &mut Config| config.limits.reconnect_grace = Duration::from_mins(1);
+    let nodes = start_in_memory_with(3, grace).await;
+    let (calm, busy, device) = (&nodes[0].cluster, &nodes[2].cluster, id("pump-7"));
+    create(calm, &device).await;
+    let session = open_with(busy, &device, Some(message("gone"))).await.expect("a session");
+    let group = calm.shared.groups.group_of(shard(calm, &device));
+    let mut replicas = nodes.iter().filter_map(|node| node.cluster.shared.groups.get(group));
+    let leader = replicas.find(|it| it.leadership().borrow().serving).expect("one");
+    let refusing = leader.refuse_entries().await;
+    busy.note_lag(&device);
+    drop(session);
+    sleep(LAG).await;
+    drop(refusing);
+    sleep(2 * LAG).await;
+    assert!(!busy.shared.flow_control.is_overloaded());
+
+    let _back = open_with(calm, &device, None).await.expect("a session");
+    sleep(Duration::from_secs(1)).await;
+    let page = calm.read_stream(shard(calm, &device), Offset::new(0), PAGE).await;
+    assert_eq!(page.expect("a page").messages, []);
+}
+
 /// The device has given up a ping that no thread had read. None of its requests was late.
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_ends_while_the_threads_are_late_gets_its_grace() {
