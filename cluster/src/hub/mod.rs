@@ -26,6 +26,7 @@ pub mod session;
 mod shares;
 pub mod streams;
 mod tags;
+mod takeover;
 mod time_zone;
 
 pub use cluster::Cluster;

@@ -39,8 +39,6 @@ use crate::overload::queue::Rank;
 use crate::overload::rate_limit::{RateLimit, check_rate};
 use crate::overload::window::{BATCH, Turn};
 use crate::sessions::table::Closed;
-use crate::shard::summary::Lockouts;
-use crate::storage::records::state;
 use crate::wire::publication::isolate;
 use crate::wire::request::Urgency;
 
@@ -113,8 +111,9 @@ impl Session {
             check_rate(rate_limit.as_deref(), |it, now| it.spend(1, bytes, now))?;
         }
         let node = Some(cluster.shared.config.node);
-        let lost_at = Some(nodes_without(cluster, &device)?);
-        let known_epoch = Some(cluster.known_epoch(cluster.shard_of(&device)?, &device));
+        let lost_at = Some(cluster.nodes_without(&device)?);
+        let known = cluster.known_presence(cluster.shard_of(&device)?, &device);
+        let (known_epoch, former) = (Some(known.epoch), known.connected_since.and(known.node));
         let boot = |node| Some((node, cluster.shared.peers.recent_boot(node)?));
         let boots = Some(cluster.shared.members().into_iter().filter_map(boot).collect());
         let connect = Connect {
@@ -139,7 +138,7 @@ impl Session {
                 Box::new(Join { connect, terms, shards: cluster.shard_count()? }).into()
             }
         };
-        let mut session = Self::connect(cluster, device, change, deliveries).await?;
+        let mut session = Self::connect(cluster, device, change, former, deliveries).await?;
         (session.has_will, session.is_gateway) = (will_bytes.is_some(), is_gateway);
         session.is_isolated = is_isolated;
         Ok(session)
@@ -158,20 +157,25 @@ impl Session {
         }
         let join = JoinChild { gateway: self.epoch, node: self.cluster.shared.config.node };
         let mut session =
-            Self::connect(&self.cluster, child.clone(), join.into(), deliveries).await?;
+            Self::connect(&self.cluster, child.clone(), join.into(), None, deliveries).await?;
         session.is_interrupted = Arc::clone(&self.is_interrupted);
         Ok(session)
     }
 
+    /// `former`: the node of the connection that this one replaces, if that is known.
     async fn connect(
         cluster: &Cluster,
         device: DeviceId,
-        change: DeviceChange,
+        mut change: DeviceChange,
+        former: Option<NodeId>,
         deliveries: mpsc::Sender<Box<Delivery>>,
     ) -> Result<Self, Error> {
         let shard = cluster.shard_of(&device)?;
         let rate_limit = cluster.shared.rate_limits.of(&device, Instant::now());
         let mut opened = cluster.shared.sessions.opening(shard, &device);
+        if let Some(node) = former {
+            cluster.check_nodes(vec![node], &mut change).await;
+        }
         let turn = cluster.wait_for_turn(shard, &device, Some(Rank::Login), 1).await?;
         if opened.is_overtaken() {
             return Err(Error::Busy { what: format!("the login queue of {device}") });
@@ -460,32 +464,6 @@ fn is_single_message(change: &DeviceChange) -> bool {
     matches!(change, DeviceChange::Telemetry(telemetry) if telemetry.messages.len() == 1)
 }
 
-/// The nodes that this one cannot reach, and itself unless it has a connection of the device.
-///
-/// A node that has only just returned counts too. While it was cut off, it closed connections and could not commit that.
-/// So does one that lags: the device may have left it for that reason.
-fn nodes_without(cluster: &Cluster, device: &DeviceId) -> Result<Vec<NodeId>, Error> {
-    let (shared, shard) = (&cluster.shared, cluster.shard_of(device)?);
-    let lockouts = shared.state::<Lockouts>();
-    let may_have = |node: NodeId| {
-        if node == shared.config.node {
-            shared.sessions.has(shard, device) && !shared.flow_control.is_overloaded()
-        } else {
-            shared.peers.is_connected(node)
-                && !shared.groups.was_silent_lately(node)
-                && !lockouts.is_overloaded(node)
-        }
-    };
-    Ok(shared.members().into_iter().filter(|node| !may_have(*node)).collect())
-}
-
-fn connect_in(change: &mut DeviceChange) -> Option<&mut Connect> {
-    if let DeviceChange::Join(join) = change {
-        return Some(&mut join.connect);
-    }
-    if let DeviceChange::Connect(connect) = change { Some(connect) } else { None }
-}
-
 async fn record_end(
     cluster: &Cluster,
     closed: Closed,
@@ -531,28 +509,6 @@ pub(crate) async fn close_dropped(cluster: Cluster, closing: mpsc::Receiver<Clos
 }
 
 impl Cluster {
-    /// The device's epoch in this node's replica, if there is one. A wrong value costs a login a second commit.
-    pub(crate) fn known_epoch(&self, shard: ShardId, device: &DeviceId) -> SessionEpoch {
-        let known = self.local_store(shard).and_then(|it| state::device(it, shard, device).ok()?);
-        known.map(|it| it.presence.epoch).unwrap_or_default()
-    }
-
-    /// Commits a login. If a connection that this node did not know refuses it, repeats it with that connection's epoch.
-    ///
-    /// A login that its client has given up is dropped before that, so the live connection stays (decision 99).
-    pub(crate) async fn commit_login(
-        &self,
-        shard: ShardId,
-        device: &DeviceId,
-        mut change: DeviceChange,
-    ) -> Result<Done, Error> {
-        let done = self.change(shard, Change::Device(device.clone(), change.clone())).await;
-        let Err(Error::Refused(Refusal::StaleSession { current, .. })) = done else { return done };
-        let Some(connect) = connect_in(&mut change) else { return done };
-        connect.known_epoch = Some(current);
-        self.change(shard, Change::Device(device.clone(), change)).await
-    }
-
     /// Appends messages of a device, all or none, within its rate limit.
     pub(crate) async fn append(
         &self,

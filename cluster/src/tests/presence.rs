@@ -65,7 +65,7 @@ async fn a_late_login_replaces_the_live_connection_only_if_its_client_still_wait
         will: None,
         lost_at: None,
         boots: None,
-        known_epoch: Some(slow.known_epoch(shard(slow, &device), &device)),
+        known_epoch: Some(slow.known_presence(shard(slow, &device), &device).epoch),
     };
     let (session, mut queue) = open(other, &device).await;
 
@@ -274,6 +274,34 @@ async fn a_quick_restart_publishes_no_will_of_a_device_that_reconnects_elsewhere
     assert_eq!((presence.node, presence.interrupted), (Some(node), None));
     let _again = open_with(other, &device, will()).await.expect("a session");
     assert_eq!(wills().await, 1);
+}
+
+/// The device is back before any node has noticed the failure.
+#[tokio::test(start_paused = true)]
+async fn a_login_right_after_the_failure_of_its_former_node_publishes_no_will() {
+    for (count, is_closed) in [(3, true), (3, false), (4, true), (4, false)] {
+        let grace = |config: &mut Config| config.limits.reconnect_grace = Duration::from_secs(30);
+        let ((_pipes, nodes), device) = (start_whole(count, grace).await, id("pump-7"));
+        create(&nodes[0].cluster, &device).await;
+        let home = shard(&nodes[0].cluster, &device);
+        let has_replica = |node: &&Node| node.cluster.shared.router.replica(home).is_some();
+        let follows = |node: &&Node| node.cluster.shared.router.target(home) != Target::Here;
+        let mut followers = nodes.iter().filter(has_replica).filter(follows);
+        let (former, second) = (followers.next().expect("two"), followers.next().expect("two"));
+        let next = &nodes.iter().find(|node| !has_replica(node)).unwrap_or(second).cluster;
+        let _lost = open_with(&former.cluster, &device, Some(message("gone"))).await;
+        sleep(Duration::from_secs(1)).await;
+
+        if is_closed {
+            former.switch.set_closed(true);
+        } else {
+            former.switch.set_silent(true);
+        }
+        let _again = open(next, &device).await;
+        sleep(Duration::from_secs(1)).await;
+        let page = next.read_stream(home, Offset::new(0), PAGE).await;
+        assert_eq!(page.expect("a page").messages, [], "{count} nodes, closed: {is_closed}");
+    }
 }
 
 /// A busy node can take longer for an announcement than its lag lasts.
