@@ -68,7 +68,7 @@ pub(crate) async fn watch(cluster: Cluster) {
         if delay.max(longest_unread) >= UNHEARD_WAIT {
             cluster.note_shed_login();
         }
-        // These clients have proved their identity, so no cap applies.
+        // These clients have proved their identity, so no cap applies. A connection may carry devices of any shard.
         if longest_unread >= UNHEARD_WAIT {
             cluster.note_lag_in(None);
         }

@@ -86,35 +86,40 @@ async fn a_login_that_is_given_up_in_its_queue_costs_no_change_and_no_announceme
     let home = shard(&cluster, &pump);
     assert!(!cluster.shared.sessions.take_overdue(home));
 
-    let epoch = cluster.known_epoch(home, &pump);
+    let epoch = cluster.known_presence(home, &pump).epoch;
     drop(turns);
     assert_eq!(open(&cluster, &pump).await.0.epoch(), epoch.next());
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_requests_queue_a_back_end_is_read_and_a_device_waits_as_a_lag() {
+async fn while_requests_queue_a_back_end_is_read_and_a_fleet_waits_as_a_lag() {
     let nodes = start_in_memory_with(1, |config| config.limits.deadline = Duration::from_mins(5));
     let (Node { cluster, .. }, pump) = (nodes.await.remove(0), id("pump-7"));
-    let limits = Limits { unauthenticated: 8, authenticated: 8, authenticated_per_device: 2 };
+    let limits = Limits { unauthenticated: 8, authenticated: 64, authenticated_per_device: 2 };
     let port = ConnectionLimiter::new("test", limits).shedding(cluster.clone());
     let turns = take_all_turns(&cluster, &pump);
     let mut waiting = Box::pin(cluster.credentials(&pump));
     assert!(timeout(Duration::from_secs(1), &mut waiting).await.is_err());
 
-    let mut reads = Vec::new();
-    for holder in [Holder::MqttUser("app".into()), Holder::device(&pump), Holder::device(&pump)] {
+    let (mut reads, shared) = (Vec::new(), vec![Holder::MqttUser("fleet".into()); 17]);
+    for holder in shared.into_iter().chain([Holder::MqttUser("app".into()), Holder::device(&pump)])
+    {
         let permit = port.admit(Ipv4Addr::LOCALHOST.into()).expect("a permit");
         permit.prove(&holder).expect("room");
-        let (mut client, socket) = duplex(8);
-        reads.push(tokio::spawn(async move { permit.in_turn(socket).read_u8().await.ok() }));
-        sleep(Duration::from_secs(1)).await;
+        let (client, socket) = duplex(8);
+        let read = tokio::spawn(async move { permit.in_turn(socket).read_u8().await.ok() });
+        reads.push((client, read));
+    }
+    sleep(Duration::from_secs(1)).await;
+    for (client, _) in &mut reads {
         client.write_u8(7).await.expect("room");
     }
     sleep(Duration::from_secs(3)).await;
-    assert!(reads[0].is_finished() && !reads[2].is_finished());
+    let are_read: Vec<_> = reads[15..].iter().map(|(_, read)| read.is_finished()).collect();
+    assert_eq!(are_read, [true, false, true, false]);
     assert!(cluster.shared.flow_control.lag().delays_logins);
     drop((waiting, turns));
-    for read in reads {
+    for (_client, read) in reads {
         assert_eq!(read.await.ok(), Some(Some(7)));
     }
 }
