@@ -21,8 +21,8 @@ use drover_core::operations::UpdateTwin;
 use drover_types::metrics::count_polls;
 use drover_types::polling::{Deadline, Point as _, Setpoint};
 use futures::FutureExt as _;
-use tokio::sync::{MutexGuard, mpsc};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::{Mutex, MutexGuard, mpsc};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::CHECK_PERIOD;
 use super::host::{Deliveries, Host, note, spec};
@@ -43,10 +43,17 @@ const DISABLED: &str = "the unit is disabled, so it is neither polled nor writte
 const EARLY_MS: u64 = 20;
 /// A node remembers four problems of a device. One is left for writes.
 const PROBLEMS_MAX: usize = 3;
+/// A sample waits for those of other units until the next multiple of this time at most.
+const GATHER_MS: u64 = 250;
 
 /// Polls begin at the multiples of their period, so that the samples of many hosts share a log entry and an fsync.
 fn until_next_poll(start: LogTime, every_ms: u64) -> Duration {
     Duration::from_millis(EARLY_MS + every_ms - (start.get() + EARLY_MS) % every_ms)
+}
+
+/// Lets the units that wait for their turn poll first, so that the samples of a host share a log entry too.
+async fn gather(turn: &Mutex<()>, now: LogTime) {
+    drop(timeout(Duration::from_millis(GATHER_MS - now.get() % GATHER_MS), turn.lock()).await);
 }
 
 pub(super) struct Unit<'a, P: Protocol> {
@@ -228,6 +235,7 @@ impl<'a, P: Protocol> Unit<'a, P> {
         count_polls(P::KIND, outcome, 1);
         if polled.has_response {
             (self.misses, self.is_stalled) = (0, false);
+            gather(&host.turn, host.cluster.now()).await;
             if let Err(error) = self.store(start, &polled).boxed().await {
                 self.note_error("store a poll", &error);
                 if let Some(link) = &mut self.link {
@@ -372,5 +380,18 @@ mod tests {
     fn the_next_poll_is_at_a_multiple_of_the_period_even_after_an_early_timer() {
         let waits = [10_000, 10_400, 19_995].map(|ms| until_next_poll(LogTime::new(ms), 10_000));
         assert_eq!(waits.map(|it| it.as_millis()), [10_000, 9_600, 10_005]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sample_waits_for_the_polls_of_other_units_but_not_for_a_slow_one() {
+        for (poll_ms, expected_ms) in [(0, 0), (40, 40), (5_000, 150)] {
+            let (turn, begun) = (Mutex::new(()), Instant::now());
+            let other = async {
+                let _turn = turn.lock().await;
+                sleep(Duration::from_millis(poll_ms)).await;
+            };
+            let own = gather(&turn, LogTime::new(1_100)).map(|()| begun.elapsed());
+            assert_eq!(tokio::join!(other, own).1.as_millis(), expected_ms);
+        }
     }
 }
