@@ -3,8 +3,9 @@
 use drover_cluster::{Cluster, Error};
 use drover_core::definitions::Kind;
 use drover_core::device::{Device, Status};
+use drover_core::ids::LogTime;
 use drover_core::operations::AcceptSite;
-use drover_core::sites::Progress;
+use drover_core::sites::{CONSUMER_GROUP, Progress};
 use drover_proto::admin::sites_server::Sites;
 use drover_proto::admin::{
     AcceptSiteRequest, AcceptSiteResponse, GetUplinkRequest, GetUplinkResponse, ListSitesRequest,
@@ -75,6 +76,11 @@ async fn uplink(cluster: &Cluster) -> Result<Option<Uplink>, Error> {
     let running = cluster.uplink_state().await?.filter(|_| settings.is_enabled);
     let since = running.as_ref().map(|it| timestamp(it.since));
     let state = running.unwrap_or_default();
+    let backlog = if state.is_connected {
+        state.progress.waiting
+    } else {
+        unconfirmed(cluster, state.progress.complete).boxed().await?
+    };
     Ok(Some(Uplink {
         name: definition.name.clone(),
         url: settings.url.clone(),
@@ -83,11 +89,23 @@ async fn uplink(cluster: &Cluster) -> Result<Option<Uplink>, Error> {
         connected: state.is_connected,
         since,
         complete_until: complete_until(state.progress),
-        backlog: state.progress.waiting,
+        backlog,
         gap: state.progress.missed,
         clock_ahead_ms: state.progress.clock_ms,
         problem: state.problem.filter(|_| !state.is_connected).unwrap_or_default(),
     }))
+}
+
+/// Counts the items that the centre is not known to have. Without a line, the uplink reads no stream.
+async fn unconfirmed(cluster: &Cluster, complete: LogTime) -> Result<u64, Error> {
+    let mut count = 0;
+    for shard in cluster.meta().ok_or(Error::NotInitialized)?.shard_count.shards() {
+        let later = cluster.offset_at(shard, complete.next()).await?;
+        let stream = cluster.stream_state(shard).await?;
+        let saved = stream.cursors.iter().find(|(name, _)| name == CONSUMER_GROUP);
+        count += stream.jumps.count(saved.map_or(later, |(_, it)| later.max(*it))..stream.next);
+    }
+    Ok(count)
 }
 
 fn complete_until(progress: Progress) -> Option<Timestamp> {

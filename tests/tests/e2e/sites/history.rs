@@ -41,6 +41,24 @@ async fn a_lost_answer_a_killed_node_and_a_restart_neither_lose_nor_repeat_a_rea
     Ok(())
 }
 
+#[tokio::test]
+async fn the_backlog_of_a_site_grows_while_its_line_is_down() -> Result<()> {
+    let pair = Pair::start("").await?;
+    let mut pump = pair.pump().await?;
+    pump.send(r#"{"flow":1}"#).await?;
+    pair.until_equal(1).await?;
+    pair.cut().await;
+    let down = shown(&pair.site, "uplink status", "the cut", |it| it["connected"] == false).await;
+    for _ in 0..3 {
+        pump.send(r#"{"flow":2}"#).await?;
+    }
+    let later = run(&pair.site, 0, "uplink status").await?.remove(0);
+    assert_eq!(later["backlog"].as_u64(), down["backlog"].as_u64().map(|it| it + 3));
+    pair.mend().await?;
+    shown(&pair.site, "uplink status", "an empty backlog", |it| it["backlog"] == 0).await;
+    Ok(())
+}
+
 #[needs("libfaketime")]
 #[tokio::test]
 async fn readings_that_have_waited_for_120_days_keep_their_times() -> Result<()> {
