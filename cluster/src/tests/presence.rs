@@ -43,6 +43,20 @@ async fn unheld(cluster: &Cluster, device: &DeviceId) {
     cluster.ask(device, unheld).await.expect("connected by nobody");
 }
 
+/// A login with the epoch that this node knows now.
+async fn login_at(cluster: &Cluster, device: &DeviceId) -> Connect {
+    Connect {
+        credentials: cluster.device(device).await.expect("a device").etag,
+        clean_session: false,
+        node: Some(cluster.shared.config.node),
+        model_id: None,
+        will: None,
+        lost_at: None,
+        boots: None,
+        known_epoch: Some(cluster.known_presence(shard(cluster, device), device).epoch),
+    }
+}
+
 /// The id of another device of the same shard.
 fn beside(cluster: &Cluster, device: &DeviceId) -> DeviceId {
     let is_beside = |other: &DeviceId| shard(cluster, other) == shard(cluster, device);
@@ -57,16 +71,7 @@ async fn a_late_login_replaces_the_live_connection_only_if_its_client_still_wait
     let [slow, other] = [&nodes[0].cluster, &nodes[1].cluster];
     let device = id("pump-7");
     create(other, &device).await;
-    let late = Connect {
-        credentials: other.device(&device).await.expect("a device").etag,
-        clean_session: false,
-        node: Some(slow.shared.config.node),
-        model_id: None,
-        will: None,
-        lost_at: None,
-        boots: None,
-        known_epoch: Some(slow.known_presence(shard(slow, &device), &device).epoch),
-    };
+    let late = login_at(slow, &device).await;
     let (session, mut queue) = open(other, &device).await;
 
     let given_up = slow.ask(&device, late.clone()).await;
@@ -276,20 +281,20 @@ async fn a_quick_restart_publishes_no_will_of_a_device_that_reconnects_elsewhere
     assert_eq!(wills().await, 1);
 }
 
-/// The device is back before any node has noticed the failure.
+/// The device is back before any node has noticed the failure. The next node may not even know the former connection.
 #[tokio::test(start_paused = true)]
 async fn a_login_right_after_the_failure_of_its_former_node_publishes_no_will() {
-    for (count, is_closed) in [(3, true), (3, false), (4, true), (4, false)] {
+    for (is_known, is_closed) in [(true, true), (true, false), (false, true), (false, false)] {
         let grace = |config: &mut Config| config.limits.reconnect_grace = Duration::from_secs(30);
-        let ((_pipes, nodes), device) = (start_whole(count, grace).await, id("pump-7"));
+        let ((_pipes, nodes), device) = (start_whole(3, grace).await, id("pump-7"));
         create(&nodes[0].cluster, &device).await;
         let home = shard(&nodes[0].cluster, &device);
-        let has_replica = |node: &&Node| node.cluster.shared.router.replica(home).is_some();
         let follows = |node: &&Node| node.cluster.shared.router.target(home) != Target::Here;
-        let mut followers = nodes.iter().filter(has_replica).filter(follows);
-        let (former, second) = (followers.next().expect("two"), followers.next().expect("two"));
-        let next = &nodes.iter().find(|node| !has_replica(node)).unwrap_or(second).cluster;
-        let _lost = open_with(&former.cluster, &device, Some(message("gone"))).await;
+        let followers: Vec<_> = nodes.iter().filter(follows).collect();
+        let (former, next) = (followers[0], &followers[1].cluster);
+        let unaware = Connect { lost_at: Some(Vec::new()), ..login_at(next, &device).await };
+        let lost = open_with(&former.cluster, &device, Some(message("gone"))).await;
+        let _lost = lost.expect("a session");
         sleep(Duration::from_secs(1)).await;
 
         if is_closed {
@@ -297,10 +302,14 @@ async fn a_login_right_after_the_failure_of_its_former_node_publishes_no_will() 
         } else {
             former.switch.set_silent(true);
         }
-        let _again = open(next, &device).await;
+        if is_known {
+            open(next, &device).await;
+        } else {
+            next.commit_login(home, &device, unaware.into()).await.expect("it is repeated");
+        }
         sleep(Duration::from_secs(1)).await;
         let page = next.read_stream(home, Offset::new(0), PAGE).await;
-        assert_eq!(page.expect("a page").messages, [], "{count} nodes, closed: {is_closed}");
+        assert_eq!(page.expect("a page").messages, [], "known: {is_known}, closed: {is_closed}");
     }
 }
 
