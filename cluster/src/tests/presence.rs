@@ -28,18 +28,7 @@ async fn until_ended(cluster: &Cluster, device: &DeviceId) {
 /// Creates a device whose record shows a connection that no node has open, as if the end of the connection had been lost.
 async fn unheld(cluster: &Cluster, device: &DeviceId) {
     create(cluster, device).await;
-    let credentials = cluster.device(device).await.expect("a device").etag;
-    let node = Some(cluster.shared.config.node);
-    let unheld = Connect {
-        credentials,
-        clean_session: false,
-        node,
-        model_id: None,
-        will: None,
-        lost_at: None,
-        boots: None,
-        known_epoch: None,
-    };
+    let unheld = Connect { known_epoch: None, ..login_at(cluster, device).await };
     cluster.ask(device, unheld).await.expect("connected by nobody");
 }
 
