@@ -61,8 +61,6 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
 const READY_MAX: usize = 64;
 /// Connections of one identity, however large the port is. Each can hold buffers.
 const SHARE_MAX: usize = 4_096;
-/// Further connections of one MQTT user count as a fleet that shares its login.
-const BACK_END_CONNECTIONS_MAX: usize = 16;
 
 /// The limiter of a port, or of several that share their permits. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -329,6 +327,9 @@ impl ConnectionPermit {
         if lease.as_ref().is_some_and(|lease| lease.holder() == holder) {
             return Ok(());
         }
+        if let Some(reader) = &self.reader {
+            reader.set_device(matches!(holder, Holder::Device(_)));
+        }
         self.shared.change(|permits| {
             let taken = match self.shared.authenticated.try_take(holder, 1) {
                 Ok(taken) => taken,
@@ -341,14 +342,14 @@ impl ConnectionPermit {
             }
             *lease = Some(taken);
             Ok(())
-        })?;
-        // Operators and back ends are always read.
-        if let Some((reader, lease)) = self.reader.as_ref().zip(lease.as_ref()) {
-            let is_fleet = || lease.used_by_holder() > BACK_END_CONNECTIONS_MAX;
-            let is_shared = matches!(holder, Holder::MqttUser(_)) && is_fleet();
-            reader.take_turns(is_shared || matches!(holder, Holder::Device(_)));
+        })
+    }
+
+    /// Counts messages from and to a client of the broker. They tell a producer, which takes turns like a device, from a consumer.
+    pub fn count_messages(&self, published: usize, delivered: usize) {
+        if let Some(reader) = &self.reader {
+            reader.count_messages(published, delivered);
         }
-        Ok(())
     }
 
     /// The connection's stream, which an overloaded node reads in its turn.

@@ -83,6 +83,11 @@ impl FlowControl {
         self.signs.lock().overload.is_some_and(|(last, _)| last.elapsed() < LAG)
     }
 
+    /// Whether a connection waits to be read, or a request for its turn.
+    pub(crate) fn has_queue(&self) -> bool {
+        self.reads.has_queue() || self.windows().values().any(|window| window.has_queue())
+    }
+
     pub(crate) fn has_lasting_overload(&self) -> bool {
         let overload = self.signs.lock().overload;
         overload.is_some_and(|(last, sum)| sum >= LASTING && last.elapsed() < LASTING)

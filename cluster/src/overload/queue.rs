@@ -78,6 +78,10 @@ impl<K: Clone + Eq + Hash, T> Queue<K, T> {
         Some(self.entries.pop_first()?.1)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Whether an entry waits that is no part of a backlog.
     pub(super) fn has_first_round(&self) -> bool {
         self.entries.first_key_value().is_some_and(|((round, ..), _)| *round == 0)

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ const BUSY_DELAY: Duration = Duration::from_millis(250);
 /// Other tasks run after this many connections were woken.
 const BATCH: usize = 16;
 const ROOM_INTERVAL: Duration = Duration::from_millis(50);
+/// A consumer receives at least this many messages for each that it publishes. A device may receive an answer or an echo for each.
+const CONSUMER_RATIO: usize = 2;
 
 /// The readable connections of a node that wait for their turn.
 #[derive(Debug, Default)]
@@ -50,6 +52,11 @@ impl Reads {
         if !is_busy && !self.waiting.lock().overdue.is_empty() {
             self.has_work.notify_one();
         }
+    }
+
+    pub(crate) fn has_queue(&self) -> bool {
+        let Waiting { queue, overdue } = &*self.waiting.lock();
+        !queue.is_empty() || !overdue.is_empty()
     }
 
     /// The longest wait without backlogs and overdue connections, and with them. Call it several times a second.
@@ -112,7 +119,9 @@ pub(crate) struct Reader {
     reads: Arc<Reads>,
     number: u64,
     opened: Instant,
-    takes_turns: AtomicBool,
+    is_device: AtomicBool,
+    /// Positive for a producer, and not for a consumer.
+    surplus: AtomicIsize,
     is_queued: AtomicBool,
     /// How long its latest news has waited.
     waited_ms: AtomicU32,
@@ -125,15 +134,25 @@ impl Reader {
             number: reads.readers.fetch_add(1, Ordering::Relaxed),
             reads,
             opened: Instant::now(),
-            takes_turns: AtomicBool::new(false),
+            is_device: AtomicBool::new(false),
+            surplus: AtomicIsize::new(0),
             is_queued: AtomicBool::new(false),
             waited_ms: AtomicU32::new(0),
             task: AtomicWaker::new(),
         })
     }
 
-    pub(crate) fn take_turns(&self, takes_turns: bool) {
-        self.takes_turns.store(takes_turns, Ordering::Relaxed);
+    pub(crate) fn set_device(&self, is_device: bool) {
+        self.is_device.store(is_device, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_messages(&self, published: usize, delivered: usize) {
+        let surplus = (CONSUMER_RATIO * published).cast_signed() - delivered.cast_signed();
+        self.surplus.fetch_add(surplus, Ordering::Relaxed);
+    }
+
+    fn takes_turns(&self) -> bool {
+        self.is_device.load(Ordering::Relaxed) || self.surplus.load(Ordering::Relaxed) > 0
     }
 
     pub(crate) fn waited(&self) -> Duration {
@@ -144,7 +163,7 @@ impl Reader {
 impl ArcWake for Reader {
     fn wake_by_ref(this: &Arc<Self>) {
         let reads = &this.reads;
-        if !reads.is_busy.load(Ordering::Relaxed) || !this.takes_turns.load(Ordering::Relaxed) {
+        if !reads.is_busy.load(Ordering::Relaxed) || !this.takes_turns() {
             this.waited_ms.store(0, Ordering::Relaxed);
             this.task.wake();
         } else if !this.is_queued.swap(true, Ordering::SeqCst) {

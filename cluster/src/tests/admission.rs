@@ -92,7 +92,7 @@ async fn a_login_that_is_given_up_in_its_queue_costs_no_change_and_no_announceme
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_requests_queue_a_back_end_is_read_and_a_fleet_waits_as_a_lag() {
+async fn while_requests_queue_a_consumer_is_read_and_a_producer_waits_as_a_lag() {
     let nodes = start_in_memory_with(1, |config| config.limits.deadline = Duration::from_mins(5));
     let (Node { cluster, .. }, pump) = (nodes.await.remove(0), id("pump-7"));
     let limits = Limits { unauthenticated: 8, authenticated: 64, authenticated_per_device: 2 };
@@ -101,11 +101,14 @@ async fn while_requests_queue_a_back_end_is_read_and_a_fleet_waits_as_a_lag() {
     let mut waiting = Box::pin(cluster.credentials(&pump));
     assert!(timeout(Duration::from_secs(1), &mut waiting).await.is_err());
 
-    let (mut reads, shared) = (Vec::new(), vec![Holder::MqttUser("fleet".into()); 17]);
-    for holder in shared.into_iter().chain([Holder::MqttUser("app".into()), Holder::device(&pump)])
+    let (mut reads, user) = (Vec::new(), Holder::MqttUser("app".into()));
+    let users = [(0, 0), (10, 20), (1, 0), (10, 11)].map(|counts| (user.clone(), counts));
+    for (holder, (published, delivered)) in
+        [(Holder::device(&pump), (0, 9))].into_iter().chain(users)
     {
         let permit = port.admit(Ipv4Addr::LOCALHOST.into()).expect("a permit");
         permit.prove(&holder).expect("room");
+        permit.count_messages(published, delivered);
         let (client, socket) = duplex(8);
         let read = tokio::spawn(async move { permit.in_turn(socket).read_u8().await.ok() });
         reads.push((client, read));
@@ -115,8 +118,8 @@ async fn while_requests_queue_a_back_end_is_read_and_a_fleet_waits_as_a_lag() {
         client.write_u8(7).await.expect("room");
     }
     sleep(Duration::from_secs(3)).await;
-    let are_read: Vec<_> = reads[15..].iter().map(|(_, read)| read.is_finished()).collect();
-    assert_eq!(are_read, [true, false, true, false]);
+    let are_read: Vec<_> = reads.iter().map(|(_, read)| read.is_finished()).collect();
+    assert_eq!(are_read, [false, true, true, false, false]);
     assert!(cluster.shared.flow_control.lag().delays_logins);
     drop((waiting, turns));
     for (_client, read) in reads {

@@ -31,7 +31,7 @@ impl Busy {
     /// The client's end of a connection that is a second old. The connection ends after `keep_alive` without a byte.
     async fn connect(&self, is_device: bool, keep_alive: Duration) -> DuplexStream {
         let ((client, socket), reader) = (duplex(64), Reader::new(Arc::clone(&self.reads)));
-        reader.take_turns(is_device);
+        reader.set_device(is_device);
         let (mut socket, report) = (InTurn::new(socket, Some(reader)), self.reports.0.clone());
         tokio::spawn(async move {
             while let Ok(Ok(byte)) = timeout(keep_alive, socket.read_u8()).await {
@@ -88,7 +88,7 @@ async fn a_calm_node_reads_at_once() -> io::Result<()> {
 async fn a_timer_waits_for_the_turn_of_its_connection() {
     let node = Busy::start();
     let reader = Reader::new(Arc::clone(&node.reads));
-    reader.take_turns(true);
+    reader.set_device(true);
     let connection = tokio::spawn(async move {
         let mut timer = pin!(sleep(SECOND));
         poll_fn(|context| poll_in_turn(Some(&reader), context, |it| timer.as_mut().poll(it))).await;

@@ -226,6 +226,7 @@ impl Connection {
                 if output.len() < OUTPUT_BYTES_MAX { outlet.subscriber.try_next() } else { None };
         }
         outlet.subscriber.statistics().sent.add(count, publishes, output.len() - before);
+        self.peer.permit.count_messages(0, publishes);
         Ok(())
     }
 
@@ -312,6 +313,7 @@ impl Connection {
             }
         }
         self.shared.feeds.statistics().received.add(count, publishes, parsed);
+        self.peer.permit.count_messages(publishes, 0);
         self.socket.consume(parsed);
     }
 
