@@ -129,6 +129,7 @@ fn heartbeat_answer(shared: &Shared, from: NodeId) -> HeartbeatAnswer {
         lag: (lag != Lag::default()).then_some(lag),
         checkpoint: shared.clock.checkpoint(),
         committed: Some(shared.committed()),
+        is_behind: shared.is_behind().then_some(true),
     }
 }
 

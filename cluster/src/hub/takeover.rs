@@ -1,23 +1,39 @@
 //! What a login knows about the connection that it replaces (decision 99).
 //!
 //! A takeover publishes that connection's will. If the hub has lost the connection instead, the device is not to blame (P12).
+//! Nor is it if its DISCONNECT still waits at the former node.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_core::change::{Change, DeviceChange, Done, Refusal};
 use drover_core::device::Presence;
-use drover_core::ids::{DeviceId, NodeId, ShardId};
+use drover_core::ids::{DeviceId, GroupId, NodeId, ShardId};
 use drover_core::operations::Connect;
 use futures::future::{BoxFuture, join_all};
-use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::shard::shared::Shared;
 use crate::shard::summary::Lockouts;
 use crate::storage::records::state;
+use crate::wire::delivery::HeartbeatAnswer;
+use crate::wire::record;
 
 /// A node that takes longer to answer a heartbeat may have made the device leave.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
+/// A thread with too many tasks moves half of its queue, 128 tasks, to the common one. Single answers pass through it, too.
+const TASKS_MAX: usize = 64;
+
+impl Shared {
+    /// Whether packets of devices wait at this node, or did lately: for a thread, for their read or for their turn.
+    pub(crate) fn is_behind(&self) -> bool {
+        let threads = self.config.device_threads.as_ref();
+        threads.is_some_and(|it| it.metrics().global_queue_depth() > TASKS_MAX)
+            || self.flow_control.has_queue()
+            || self.flow_control.is_overloaded()
+    }
+}
 
 impl Cluster {
     /// The device's connection according to this node's replica, if there is one. A wrong epoch costs a login a second commit.
@@ -35,7 +51,7 @@ impl Cluster {
         let lockouts = shared.state::<Lockouts>();
         let may_have = |node: NodeId| {
             if node == shared.config.node {
-                shared.sessions.has(shard, device) && !shared.flow_control.is_overloaded()
+                shared.sessions.has(shard, device) && !shared.is_behind()
             } else {
                 shared.peers.is_connected(node)
                     && !shared.groups.was_silent_lately(node)
@@ -45,15 +61,16 @@ impl Cluster {
         Ok(shared.members().into_iter().filter(|node| !may_have(*node)).collect())
     }
 
-    /// Lets a login count those of `nodes` as lost that do not answer now. A device can notice a failure before this node does.
+    /// Lets a login count those of `nodes` as lost that are silent or behind now. A device can notice that before this node does.
     pub(super) fn check_nodes<'a>(
         &'a self,
         mut nodes: Vec<NodeId>,
         login: &'a mut DeviceChange,
     ) -> BoxFuture<'a, ()> {
         let if_lost = move |node| async move {
-            let Ok(heartbeat) = self.shared.peers.probe(node) else { return Some(node) };
-            (!matches!(timeout(ANSWER_MAX, heartbeat).await, Ok(Ok(_)))).then_some(node)
+            let answer = self.shared.peers.announce(node, GroupId::Meta, Bytes::new(), ANSWER_MAX);
+            let answer = answer.await.ok().and_then(|it| record::decode(it).ok());
+            (!matches!(answer, Some(HeartbeatAnswer { is_behind: None, .. }))).then_some(node)
         };
         Box::pin(async move {
             let Some(Connect { lost_at: Some(lost), .. }) = connect_in(login) else { return };

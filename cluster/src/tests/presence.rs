@@ -302,6 +302,28 @@ async fn a_login_right_after_the_failure_of_its_former_node_publishes_no_will() 
     }
 }
 
+/// The DISCONNECT waits for less time than counts as lag.
+#[tokio::test(start_paused = true)]
+async fn a_login_that_overtakes_the_disconnect_at_a_busy_node_publishes_no_will() {
+    for (is_busy, wills) in [(true, 0), (false, 1)] {
+        let (nodes, device) = (start_in_memory(3).await, id("pump-7"));
+        let (former, next) = (&nodes[0].cluster, &nodes[1].cluster);
+        create(next, &device).await;
+        let session = open_with(former, &device, Some(message("gone"))).await.expect("a session");
+        sleep(Duration::from_secs(1)).await;
+
+        let _turns = is_busy.then(|| overload::take_all_turns(former, &device));
+        let mut leaving = Box::pin(session.0.close(None));
+        if is_busy {
+            assert!(futures::poll!(&mut leaving).is_pending());
+        }
+        let _again = open(next, &device).await;
+        sleep(Duration::from_secs(1)).await;
+        let page = next.read_stream(shard(next, &device), Offset::new(0), PAGE).await;
+        assert_eq!(page.expect("a page").messages.len(), wills, "busy: {is_busy}");
+    }
+}
+
 /// A busy node can take longer for an announcement than its lag lasts.
 #[tokio::test(start_paused = true)]
 async fn a_device_that_was_kept_waiting_leaves_no_will_while_its_node_has_not_reported_that() {

@@ -100,6 +100,9 @@ pub struct HeartbeatAnswer {
     /// How far the groups that it leads have come.
     #[n(8)]
     pub committed: Option<Vec<LogPosition>>,
+    /// Whether packets of its devices wait. Absent if not.
+    #[n(9)]
+    pub is_behind: Option<bool>,
 }
 
 /// The free space of a node's disk.
