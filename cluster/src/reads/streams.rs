@@ -127,6 +127,13 @@ pub struct StreamState {
     pub has_broker: Option<bool>,
 }
 
+impl StreamState {
+    /// Where a consumer group of messages continues.
+    pub fn cursor(&self, group: &str) -> Option<Offset> {
+        self.cursors.iter().find(|(name, _)| name == group).map(|(_, next)| *next)
+    }
+}
+
 #[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct GetStreamState;
 

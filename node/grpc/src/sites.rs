@@ -1,9 +1,10 @@
 //! The gRPC service `drover.admin.v1.Sites`: the sites of this hub, and its own uplink.
 
+use drover_cluster::hub::streams::StreamState;
 use drover_cluster::{Cluster, Error};
 use drover_core::definitions::Kind;
 use drover_core::device::{Device, Status};
-use drover_core::ids::LogTime;
+use drover_core::ids::Offset;
 use drover_core::operations::AcceptSite;
 use drover_core::sites::{CONSUMER_GROUP, Progress};
 use drover_proto::admin::sites_server::Sites;
@@ -11,6 +12,7 @@ use drover_proto::admin::{
     AcceptSiteRequest, AcceptSiteResponse, GetUplinkRequest, GetUplinkResponse, ListSitesRequest,
     ListSitesResponse, Site, Uplink,
 };
+use futures::future::{try_join, try_join_all};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use prost_types::Timestamp;
 use tonic::{Request, Response};
@@ -76,11 +78,9 @@ async fn uplink(cluster: &Cluster) -> Result<Option<Uplink>, Error> {
     let running = cluster.uplink_state().await?.filter(|_| settings.is_enabled);
     let since = running.as_ref().map(|it| timestamp(it.since));
     let state = running.unwrap_or_default();
-    let backlog = if state.is_connected {
-        state.progress.waiting
-    } else {
-        unconfirmed(cluster, state.progress.complete).boxed().await?
-    };
+    // An uplink without a line reads no stream, so its own counts stand still.
+    let backlog = unconfirmed(cluster, state.confirmed.unwrap_or_default()).boxed();
+    let (backlog, gap) = try_join(backlog, cluster.uplink_gap().boxed()).await?;
     Ok(Some(Uplink {
         name: definition.name.clone(),
         url: settings.url.clone(),
@@ -90,22 +90,21 @@ async fn uplink(cluster: &Cluster) -> Result<Option<Uplink>, Error> {
         since,
         complete_until: complete_until(state.progress),
         backlog,
-        gap: state.progress.missed,
+        gap,
         clock_ahead_ms: state.progress.clock_ms,
         problem: state.problem.filter(|_| !state.is_connected).unwrap_or_default(),
     }))
 }
 
-/// Counts the items that the centre is not known to have. Without a line, the uplink reads no stream.
-async fn unconfirmed(cluster: &Cluster, complete: LogTime) -> Result<u64, Error> {
-    let mut count = 0;
-    for shard in cluster.meta().ok_or(Error::NotInitialized)?.shard_count.shards() {
-        let later = cluster.offset_at(shard, complete.next()).await?;
-        let stream = cluster.stream_state(shard).await?;
-        let saved = stream.cursors.iter().find(|(name, _)| name == CONSUMER_GROUP);
-        count += stream.jumps.count(saved.map_or(later, |(_, it)| later.max(*it))..stream.next);
-    }
-    Ok(count)
+/// Counts the stored items that the centre is not known to have. Without `confirmed` positions, the saved ones count.
+async fn unconfirmed(cluster: &Cluster, confirmed: Vec<Offset>) -> Result<u64, Error> {
+    let shards = cluster.meta().ok_or(Error::NotInitialized)?.shard_count.shards();
+    let reads: Vec<_> = shards.map(|shard| cluster.stream_state(shard).boxed()).collect();
+    let count = |(place, stream): (usize, StreamState)| {
+        let next = confirmed.get(place).copied().or(stream.cursor(CONSUMER_GROUP));
+        stream.jumps.count(next.unwrap_or_default().max(stream.first)..stream.next)
+    };
+    Ok(try_join_all(reads).await?.into_iter().enumerate().map(count).sum())
 }
 
 fn complete_until(progress: Progress) -> Option<Timestamp> {

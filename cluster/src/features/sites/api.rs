@@ -3,9 +3,11 @@
 use drover_core::alarm::hub;
 use drover_core::change::Message;
 use drover_core::device::Device;
+use drover_core::gaps::{Reader, ReaderKind};
 use drover_core::ids::{DeviceId, Offset};
 use drover_core::operations::{Answer as _, FromSite, SiteStep};
 use drover_core::readings::corrections::{Action, Selection};
+use drover_core::sites::CONSUMER_GROUP;
 use tokio::time::Instant;
 
 use super::reads::{
@@ -117,4 +119,13 @@ impl Cluster {
     pub async fn uplink_state(&self) -> Result<Option<UplinkState>, Error> {
         self.read(self.shard_of(&hub::id())?, GetUplinkState).await
     }
+
+    /// Counts the items that retention has deleted before the uplink sent them.
+    pub async fn uplink_gap(&self) -> Result<u64, Error> {
+        Ok(self.unscoped().losses().await?.get(&uplink_reader()).map_or(0, |it| it.missed))
+    }
+}
+
+pub fn uplink_reader() -> Reader {
+    ReaderKind::ConsumerGroup.named(CONSUMER_GROUP)
 }

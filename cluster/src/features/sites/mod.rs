@@ -4,5 +4,6 @@ mod api;
 pub(super) mod reads;
 mod tasks;
 
+pub use self::api::uplink_reader;
 pub use self::reads::{UplinkState, Waiting, Work};
 pub(super) use self::tasks::start;

@@ -2,7 +2,7 @@
 
 use drover_core::change::Message;
 use drover_core::device::{Device, Status};
-use drover_core::ids::{DeviceId, LogTime};
+use drover_core::ids::{DeviceId, LogTime, Offset};
 use drover_core::mailbox::{Command, FinalStatus, Remark, State};
 use drover_core::sites::{Progress, settings};
 use drover_core::twin::Section;
@@ -167,6 +167,9 @@ pub struct UplinkState {
     pub problem: Option<String>,
     #[n(3)]
     pub progress: Progress,
+    /// For each shard, the first item that the centre may lack. `None`: this run has not reached it yet.
+    #[n(4)]
+    pub confirmed: Option<Vec<Offset>>,
 }
 
 /// `None`: this node runs no uplink.

@@ -185,9 +185,8 @@ impl Reader<'_> {
         if self.queue == Queue::Feedback {
             return Ok(retrying(|| feedback::unread(cluster, shard)).await?.0);
         }
-        let cursors = retrying(|| cluster.stream_state(shard)).await?.cursors;
-        if let Some((_, next)) = cursors.iter().find(|(group, _)| group == UPLOADS_GROUP) {
-            return Ok(*next);
+        if let Some(next) = retrying(|| cluster.stream_state(shard)).await?.cursor(UPLOADS_GROUP) {
+            return Ok(next);
         }
         let since = LogTime::new(cluster.now().get().saturating_sub(FIRST_MS));
         retrying(|| cluster.offset_at(shard, since)).await

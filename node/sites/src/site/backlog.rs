@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drover_cluster::features::sites::uplink_reader;
 use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::{Cluster, Error};
-use drover_core::gaps::{Gap, Reader, ReaderKind};
+use drover_core::gaps::Gap;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::message::Sources;
 use drover_core::restore::Jumps;
@@ -49,14 +50,6 @@ pub(super) struct Backlog {
     saved: Option<Instant>,
 }
 
-fn reader() -> Reader {
-    ReaderKind::ConsumerGroup.named(CONSUMER_GROUP)
-}
-
-async fn missed(cluster: &Cluster) -> Result<u64, Error> {
-    Ok(cluster.unscoped().losses().await?.get(&reader()).map_or(0, |it| it.missed))
-}
-
 fn limits(messages_max: usize) -> ReadLimits {
     ReadLimits {
         messages_max: messages_max as u32,
@@ -76,7 +69,7 @@ impl Backlog {
         let (polled, mut shards) = (cluster.now(), Vec::new());
         for id in cluster.meta().ok_or(Error::NotInitialized)?.shard_count.shards() {
             let state = cluster.stream_state(id).await?;
-            let saved = state.cursors.iter().find(|it| it.0 == CONSUMER_GROUP).map(|it| it.1);
+            let saved = state.cursor(CONSUMER_GROUP);
             // What retention has deleted before the first login is no gap.
             let next = saved.unwrap_or(state.first).min(state.first);
             let position = known
@@ -93,7 +86,7 @@ impl Backlog {
                 complete,
             });
         }
-        let missed = missed(&cluster).await?;
+        let missed = cluster.uplink_gap().await?;
         Ok(Self { cluster, shards, turn: (0, 0), polled, missed, saved: None })
     }
 
@@ -145,9 +138,9 @@ impl Backlog {
             .unscoped()
             .read_stream(shard.id, from.next, limits(entries.room_for_items()))
             .await?;
-        if let Some(gap) = Gap::in_page(&page, from.next, Sources::SAMPLES, reader) {
+        if let Some(gap) = Gap::in_page(&page, from.next, Sources::SAMPLES, uplink_reader) {
             self.cluster.record_gap(shard.id, gap).await?;
-            self.missed = missed(&self.cluster).await?;
+            self.missed = self.cluster.uplink_gap().await?;
         }
         let times: BTreeMap<_, _> =
             page.messages.iter().map(|it| (it.offset.next(), it.at)).collect();
@@ -178,6 +171,10 @@ impl Backlog {
         }
         let complete = self.shards.iter().map(|it| it.complete).min().unwrap_or_default();
         Progress { complete, waiting, missed: self.missed, clock_ms: 0 }
+    }
+
+    pub(super) fn positions(&self) -> Vec<Offset> {
+        self.shards.iter().map(|it| it.position.next).collect()
     }
 
     pub(super) fn has_moved(&self) -> bool {

@@ -178,7 +178,7 @@ impl<'a> Connection<'a> {
                 (true, self.cluster.now(), None);
         }
         self.state.progress = Progress { clock_ms: ahead_ms(self.cluster, now), ..progress };
-        self.cluster.set_uplink_state(Some(self.state.clone()));
+        self.note_confirmed();
         self.backlog.confirm().await?;
         if progress.waiting > 0 || self.states.are_waiting() {
             if self.polled.elapsed() >= TICK {
@@ -187,6 +187,12 @@ impl<'a> Connection<'a> {
             Box::pin(self.send_batch()).await?;
         }
         Ok(())
+    }
+
+    /// Shows that the centre lacks nothing before the present positions.
+    fn note_confirmed(&mut self) {
+        self.state.confirmed = Some(self.backlog.positions());
+        self.cluster.set_uplink_state(Some(self.state.clone()));
     }
 
     /// Learns what has happened since the last call.
@@ -225,7 +231,7 @@ impl<'a> Connection<'a> {
             self.line.needs_heartbeat() && (self.backlog.has_moved() || age >= IDLE_PERIOD);
         if !has_news && !is_due {
             self.state.progress.complete = progress.complete;
-            self.cluster.set_uplink_state(Some(self.state.clone()));
+            self.note_confirmed();
             return Ok(());
         }
         (batch.complete, batch.waiting, batch.missed) =

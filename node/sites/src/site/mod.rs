@@ -72,8 +72,7 @@ pub async fn run<F: Future<Output = String>>(cluster: Cluster, dial: impl Fn(Upl
 /// Without an uplink, its consumer group would warn of gaps for ever.
 async fn delete_cursor(cluster: &Cluster) -> Result<(), Error> {
     for shard in cluster.meta().ok_or(Error::NotInitialized)?.shard_count.shards() {
-        if cluster.stream_state(shard).await?.cursors.iter().any(|(name, _)| name == CONSUMER_GROUP)
-        {
+        if cluster.stream_state(shard).await?.cursor(CONSUMER_GROUP).is_some() {
             unless_refused(cluster.delete_cursor(shard, CONSUMER_GROUP.to_owned()).await)?;
         }
     }

@@ -192,6 +192,8 @@ async fn what_retention_deletes_before_it_is_sent_is_a_gap_at_both_ends() -> Res
     let kept = async || admin.messages_of("pump").await.map(|it| it.len() as u64).ok();
     let kept =
         until("retention", kept, |it| it.is_some_and(|it| it <= 64)).await.unwrap_or_default();
+    let offline = run(&pair.site, 0, "uplink status").await?.remove(0);
+    assert!(offline["gap"].as_u64() >= Some(100 - kept), "{offline}");
     pair.mend().await?;
     let listed = pair.until_listed("the gap", |it| it["gap"] != 0 && it["backlog"] == 0).await;
     let arrived = pair.centre.admin(0)?.messages_of("north~pump").await?;
