@@ -26,6 +26,7 @@ pub mod amqp;
 #[cfg(feature = "sim")]
 pub mod bench;
 pub mod broker;
+mod cgroup;
 pub mod command;
 pub mod disk;
 pub mod faketime;

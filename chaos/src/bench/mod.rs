@@ -7,7 +7,6 @@
 mod amqp;
 mod beside;
 mod broker;
-mod cgroup;
 mod claims;
 mod commands;
 mod compare;

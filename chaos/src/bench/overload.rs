@@ -12,11 +12,11 @@ use clap::{Args, ValueEnum, value_parser};
 use drover_proto::admin::ListDevicesRequest;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::cgroup::Quotas;
 use super::hub::{SHARDS, until_spread};
 use super::incidents::Incidents;
 use super::input;
 use super::site::{Disturbance, MORTAL, Site};
+use crate::cgroup::Quotas;
 use crate::load::field::{Habits, Resends};
 use crate::load::payload;
 use crate::nodes::Nodes;

@@ -5,12 +5,12 @@
 use anyhow::Context as _;
 use clap::ValueEnum;
 
-use super::cgroup::Quotas;
 use super::figures::System;
 use super::hub::{SHARDS, until_spread};
 use super::incidents::Incidents;
 use super::site::{Disturbance, Site};
 use super::{Options, Row, Sitting, input};
+use crate::cgroup::Quotas;
 use crate::nodes::{NodeSetup, Nodes};
 
 pub(super) const SECONDS: &str = "s until normal";

@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
 
-use super::cgroup::Quotas;
 use super::figures::System;
 use super::hub::{DEVICES, SHARDS};
 use super::site::{RULE, backlog, define_rules};
 use super::{Options, Row, Sitting, input};
+use crate::cgroup::Quotas;
 use crate::load::{Kind, Payload, closed};
 use crate::nodes::Nodes;
 use crate::nodes::status::groups;

@@ -12,9 +12,9 @@ use drover_proto::admin::{Alarm, ListAlarmsRequest};
 use serde_json::{Value, json};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout};
 
-use super::cgroup::Quotas;
 use super::hub::{DEVICES, SHARDS};
 use super::input;
+use crate::cgroup::Quotas;
 use crate::load::field::{Counts, Failures, Habits, Resends, Will};
 use crate::load::processes::Processes;
 use crate::nodes::Nodes;

@@ -17,6 +17,7 @@ use super::herd::Herd;
 use super::member::Churn;
 use super::nemesis::Nemesis;
 use super::network::{Cut, Network};
+use super::overload;
 use super::plan::{CLOCK_JUMP_S, Draw};
 use super::poison::Poison;
 use super::seen::Seen;
@@ -149,6 +150,7 @@ pub(super) async fn install(site: &Site, nodes: &mut Nodes, draw: &Draw) -> anyh
             let siege = Siege::of(nodes, node)?;
             Ok(Seen::later(|over| siege.endure(over)))
         }
+        Nemesis::Overload => overload::install(site.quotas()?, nodes, &mut random).await,
         Nemesis::Backup => {
             let copying = Copying { operator: nodes.operator(node)?, shelf: site.shelf() };
             Ok(Seen::later(|over| copying.repeat(over)))
@@ -214,6 +216,7 @@ pub(super) async fn heal(
         }
         Nemesis::Clock => site.set_clock(node, 0)?,
         Nemesis::Herd => site.network().cut_clients(node, false).await?,
+        Nemesis::Overload => site.quotas()?.lift()?,
         // The tasks of these faults end by themselves.
         Nemesis::Member
         | Nemesis::Poison

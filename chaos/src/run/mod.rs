@@ -20,6 +20,7 @@ mod member;
 pub mod nemesis;
 mod network;
 mod outage;
+mod overload;
 pub mod page;
 pub mod plan;
 mod poison;
@@ -104,6 +105,7 @@ async fn run_all(
     for node in 0..nodes.count() {
         nodes.end(node).await?;
     }
+    site.remove_quotas().await?;
     let judged = driven
         .map(|(faults, driven, Copies { restored, scheduled, files })| {
             Report::new(&plan, faults, driven, restored, left_out).with_copies(scheduled, files)
@@ -167,6 +169,9 @@ async fn prepare(plan: &Plan, site: &mut Site, nodes: &Nodes) -> anyhow::Result<
     }
     if plan.nemeses.contains(&Nemesis::Strangers) {
         strangers::register(nodes).await?;
+    }
+    if plan.nemeses.contains(&Nemesis::Overload) {
+        overload::register(nodes).await?;
     }
     site.prepare_spare(nodes)
 }

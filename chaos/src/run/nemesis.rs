@@ -49,6 +49,8 @@ pub enum Nemesis {
     Poison,
     /// Clients without a credential hold connections, handshakes and calls at every port of a node.
     Strangers,
+    /// A crowd of devices sends, and all nodes get a small share of the CPU time that they need.
+    Overload,
     /// The cluster is backed up, again and again; after the run the last backup is restored (I-42).
     Backup,
     /// A Raft group is split at a random shard.
@@ -78,6 +80,7 @@ pub(super) enum Need {
     /// A network that can lose a packet.
     Packets,
     Clock,
+    Quotas,
 }
 
 impl Family {
@@ -111,7 +114,7 @@ impl Nemesis {
             | Self::Herd => Family::Network,
             Self::SlowDisk | Self::FullDisk | Self::FlippedBits => Family::Disk,
             Self::Clock => Family::Clock,
-            Self::Poison | Self::Strangers => Family::Clients,
+            Self::Poison | Self::Strangers | Self::Overload => Family::Clients,
             Self::Backup => Family::Operator,
             Self::Split => Family::Groups,
             Self::Member => Family::Members,
@@ -142,6 +145,7 @@ impl Nemesis {
             | Self::FlippedBits => Need::Disk,
             Self::Loss => Need::Packets,
             Self::Clock => Need::Clock,
+            Self::Overload => Need::Quotas,
         }
     }
 
@@ -175,6 +179,7 @@ impl Nemesis {
             | Self::Herd
             | Self::Poison
             | Self::Strangers
+            | Self::Overload
             | Self::Backup
             | Self::Split => false,
         }

@@ -1,4 +1,4 @@
-//! Sets up a network namespace, a disk and a clock for each node, as far as this machine supports them.
+//! Sets up a network namespace, a disk, a clock and a CPU quota for each node, as far as this machine supports them.
 
 use std::fs;
 use std::path::Path;
@@ -17,6 +17,7 @@ use super::nemesis::{Need, Nemesis};
 use super::network::{Cut, Network, Proxies};
 use super::plan::Plan;
 use super::strangers;
+use crate::cgroup::Quotas;
 use crate::disk::{self, Behaviour, Disk};
 use crate::faketime::{self, WallClock};
 use crate::net::lab::Lab;
@@ -39,6 +40,7 @@ pub(super) struct Site {
     network: Network,
     disks: Vec<Disk>,
     clocks: Vec<WallClock>,
+    quotas: Option<Quotas>,
     /// Setups of the founders, and of one more node if the plan has one that joins.
     setups: Vec<NodeSetup>,
     founders: usize,
@@ -59,12 +61,7 @@ impl Site {
         let folder = TempDir::with_prefix("drover-chaos-site-")?;
         let founders = plan.workload.nodes;
         let shelf = Shelf::new(folder.path());
-        // A full disk reports a small size. By default, retention would then delete history to fit into half of that.
-        let setup = NodeSetup::default().sealing_soon().with("DROVER_RETENTION__BYTES", "100GiB");
-        let networks = format!(r#"["127.0.0.0/8", "{}"]"#, Lab::client_address());
-        let setup = setup.with("DROVER_MODBUS__NETWORKS", &networks);
-        let setup = if plan.has_schedule { shelf.schedule(setup)? } else { setup };
-        let mut setups = vec![setup; plan.hosts()];
+        let mut setups = vec![common_setup(plan, &shelf)?; plan.hosts()];
         let mut obstacles: Vec<(Need, String)> = Vec::new();
         let network = match lab {
             Ok(lab) => {
@@ -104,6 +101,12 @@ impl Site {
                 Vec::new()
             }
         };
+        let quotas =
+            plan.nemeses.contains(&Nemesis::Overload).then(|| limit(&mut setups[..founders]));
+        let quotas = quotas.transpose().unwrap_or_else(|error| {
+            obstacles.push((Need::Quotas, format!("{error:#}")));
+            None
+        });
         let left_out = plan.nemeses.iter().filter_map(|nemesis| {
             let (_, reason) = obstacles.iter().find(|(need, _)| *need == nemesis.need())?;
             Some(LeftOut { nemesis: *nemesis, reason: reason.clone() })
@@ -114,6 +117,7 @@ impl Site {
             network,
             disks,
             clocks,
+            quotas,
             setups,
             founders,
             spare,
@@ -159,6 +163,16 @@ impl Site {
         self.disks.get(node).context("there is no disk to take apart")
     }
 
+    pub(super) fn quotas(&self) -> anyhow::Result<&Quotas> {
+        self.quotas.as_ref().context("there is no quota to set")
+    }
+
+    /// Call it when the nodes have ended.
+    pub(super) async fn remove_quotas(&mut self) -> anyhow::Result<()> {
+        let Some(quotas) = self.quotas.take() else { return Ok(()) };
+        quotas.remove().await
+    }
+
     /// From now on, all disks report syncs without performing them. After a power loss, each returns to its state at this moment.
     pub(super) fn lie(&self) {
         self.disks.iter().for_each(Disk::lie);
@@ -171,6 +185,7 @@ impl Site {
 
     /// Ends every fault that can be ended without a node's help.
     pub(super) async fn heal_all(&self) -> anyhow::Result<()> {
+        self.quotas.iter().try_for_each(Quotas::lift)?;
         for disk in &self.disks {
             disk.behave(Behaviour::default());
         }
@@ -237,6 +252,14 @@ async fn healthy(nodes: &Nodes) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn common_setup(plan: &Plan, shelf: &Shelf) -> anyhow::Result<NodeSetup> {
+    // A full disk reports a small size. By default, retention would then delete history to fit into half of that.
+    let setup = NodeSetup::default().sealing_soon().with("DROVER_RETENTION__BYTES", "100GiB");
+    let networks = format!(r#"["127.0.0.0/8", "{}"]"#, Lab::client_address());
+    let setup = setup.with("DROVER_MODBUS__NETWORKS", &networks);
+    if plan.has_schedule { shelf.schedule(setup) } else { Ok(setup) }
+}
+
 fn mount(folder: &Path, setups: &mut [NodeSetup]) -> anyhow::Result<Vec<Disk>> {
     let mut disks = Vec::new();
     for (node, setup) in setups.iter_mut().enumerate() {
@@ -249,6 +272,14 @@ fn mount(folder: &Path, setups: &mut [NodeSetup]) -> anyhow::Result<Vec<Disk>> {
         disks.push(disk);
     }
     Ok(disks)
+}
+
+fn limit(setups: &mut [NodeSetup]) -> anyhow::Result<Quotas> {
+    let quotas = Quotas::create(setups.len())?;
+    for (node, setup) in setups.iter_mut().enumerate() {
+        setup.wrapper.splice(..0, quotas.setup(node).wrapper);
+    }
+    Ok(quotas)
 }
 
 fn set_clocks(

@@ -64,13 +64,13 @@ impl Drop for Cgroup {
 }
 
 /// A cgroup with a CPU quota for each node. At first they have no limit.
-pub(super) struct Quotas {
+pub(crate) struct Quotas {
     all: Cgroup,
     folders: Vec<PathBuf>,
 }
 
 impl Quotas {
-    pub(super) fn create(nodes: usize) -> anyhow::Result<Self> {
+    pub(crate) fn create(nodes: usize) -> anyhow::Result<Self> {
         let all = Cgroup::create().context("cannot create a cgroup with a CPU quota")?;
         // Each node weighs as much as a process beside them.
         let (file, weight) = if all.is_v1 { ("cpu.shares", 1024) } else { ("cpu.weight", 100) };
@@ -86,17 +86,17 @@ impl Quotas {
     }
 
     /// Starts a node in its cgroup, so the quota also covers its restarts and its children.
-    pub(super) fn setup(&self, node: usize) -> NodeSetup {
+    pub(crate) fn setup(&self, node: usize) -> NodeSetup {
         NodeSetup { wrapper: wrapper(&self.folders[node]), ..NodeSetup::default() }
     }
 
     /// Limits each node to this many cores, which must be at least 0.001.
-    pub(super) fn set(&self, cores: f64) -> anyhow::Result<()> {
+    pub(crate) fn set(&self, cores: f64) -> anyhow::Result<()> {
         let quota_us = (cores * PERIOD_US).max(QUOTA_US_MIN);
         self.write(&format!("{quota_us:.0}"), quota_us / cores)
     }
 
-    pub(super) fn lift(&self) -> anyhow::Result<()> {
+    pub(crate) fn lift(&self) -> anyhow::Result<()> {
         self.write(if self.all.is_v1 { "-1" } else { "max" }, PERIOD_US)
     }
 
@@ -113,7 +113,7 @@ impl Quotas {
     }
 
     /// Waits for the end of the nodes.
-    pub(super) async fn remove(self) -> anyhow::Result<()> {
+    pub(crate) async fn remove(self) -> anyhow::Result<()> {
         self.lift()?;
         for folder in &self.folders {
             remove(folder).await?;
