@@ -64,11 +64,7 @@ pub(crate) async fn read(
                 seen,
             ));
         }
-        // The devices of some faults are created before the run begins.
-        let of_run = first.iter().filter(|Message { device_id, source, .. }| {
-            let is_prepared = device_id.starts_with(GUEST) && source == Source::Lifecycle.name();
-            !is_prepared && !device_id.starts_with(AGED)
-        });
+        let of_run = first.iter().filter(|message| !message.device_id.starts_with(AGED));
         for at in of_run.filter_map(|message| message.enqueued.as_ref()).map(unix_ms) {
             let (earliest, latest) = kept.times.unwrap_or((at, at));
             kept.times = Some((earliest.min(at), latest.max(at)));

@@ -81,14 +81,9 @@ async fn run_all(
     let (shards, groups) = (plan.workload.shards, Some(plan.workload.groups));
     let mut nodes = Nodes::start_in(site.setups(), shards, groups).await?;
     let past = Past::install(&mut nodes, &plan).await.context("making an aged hub")?;
-    prepare(&plan, &mut site, &nodes).await?;
+    site.prepare_spare(&nodes)?;
     let driven = kill::drive(&plan.workload, &mut nodes, async |nodes, begin| {
         let mut faults = Vec::new();
-        // The devices are registered by now. If the disks lied earlier, they would lose the registrations, too, and no message
-        // could be checked.
-        if plan.has_lying_disks {
-            site.lie();
-        }
         let applied = apply(&plan, &site, nodes, begin, &mut faults).await;
         // End all faults even after an error, because the checks read from all nodes.
         let healed = site.heal_all().await;
@@ -159,8 +154,8 @@ async fn check_copies(
     (faults, driven, Copies { restored, scheduled, files })
 }
 
-/// Prepares what some nemeses need while the cluster is still healthy.
-async fn prepare(plan: &Plan, site: &mut Site, nodes: &Nodes) -> anyhow::Result<()> {
+/// Creates the devices of some nemeses: within the run, because the times of their events are checked, and before its faults.
+async fn register(plan: &Plan, nodes: &Nodes) -> anyhow::Result<()> {
     if plan.nemeses.contains(&Nemesis::Herd) {
         herd::register(nodes).await?;
     }
@@ -173,7 +168,7 @@ async fn prepare(plan: &Plan, site: &mut Site, nodes: &Nodes) -> anyhow::Result<
     if plan.nemeses.contains(&Nemesis::Overload) {
         overload::register(nodes).await?;
     }
-    site.prepare_spare(nodes)
+    Ok(())
 }
 
 /// Runs periods until the time is over, and then extra ones for nemeses that had no effect. Records each fault, even if a later
@@ -185,6 +180,12 @@ async fn apply(
     begin: Instant,
     faults: &mut Vec<Fault>,
 ) -> anyhow::Result<()> {
+    register(plan, nodes).await?;
+    // The devices are registered by now. If the disks lied earlier, they would lose the registrations, too, and no message
+    // could be checked.
+    if plan.has_lying_disks {
+        site.lie();
+    }
     let mut doomed = Vec::new();
     for period in plan.periods() {
         if begin.elapsed() + period.length > plan.workload.duration {
