@@ -142,7 +142,7 @@ dist-test: dist ## install and run these packages; needs root
 install-test: setup ## install the last commit with `cargo install --git --debug` and try it; compiles everything anew
 	deploy/test-install $(ARGS)
 
-bench: clients ## measure the release build for about 57 minutes, and write its tables; resumes: make bench ARGS="--stop-after 20m"
+bench: clients ## measure the release build for about 65 minutes, and write its tables; resumes: make bench ARGS="--stop-after 20m"
 	@.ci/setup bench
 	@.ci/clients gateway
 	$(RELEASE_BUILD) --bins
