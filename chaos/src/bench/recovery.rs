@@ -113,6 +113,8 @@ async fn run(
     until_spread(&nodes).await?;
     let mut site = Site::open(nodes, &input::ten_rules(), case == Case::Reconnect50).await?;
     site.grow_to(devices).await?;
+    // The last devices have been silent since their registration, until the rules have read their first samples.
+    site.watch("the fleet settles").await?;
     site.alarm_on_silence().await?;
     // A new rule makes each shard replay its messages, and save the state of all its devices.
     site.watch("the rules start again").await?;
