@@ -45,7 +45,7 @@ struct Connection<'a> {
     polled: Instant,
 }
 
-/// `started`: since when this process runs the uplink.
+/// `started`: since when this process has seen every change of the hub.
 pub(super) async fn run(
     cluster: &Cluster,
     definition: &Definition,

@@ -33,13 +33,15 @@ use crate::{End, Wire, hub_id, line, unless_refused};
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 
-/// Never ends. `dial` connects to the centre, moves frames until that fails, and returns the reason.
+/// Never ends. Start it only when the hub is live, because a restore loses the marks of commands.
+///
+/// `dial` connects to the centre, moves frames until that fails, and returns the reason.
 pub async fn run<F: Future<Output = String>>(cluster: Cluster, dial: impl Fn(Uplink, Wire) -> F) {
     let wanted = || {
         let definition = cluster.all_definitions(Kind::Uplink).pop();
         definition.filter(|_| cluster.leads(&hub::id()))
     };
-    let mut has_run = false;
+    let (started, mut has_run) = (Instant::now(), false);
     loop {
         let mut definitions = cluster.watch_definitions();
         definitions.mark_unchanged();
@@ -63,7 +65,7 @@ pub async fn run<F: Future<Output = String>>(cluster: Cluster, dial: impl Fn(Upl
         let is_enabled = definition.uplink().is_some_and(|it| it.is_enabled);
         tokio::select! {
             () = changed => {}
-            () = Box::pin(keep_connected(&cluster, Arc::clone(&definition), &dial)), if is_enabled => {}
+            () = Box::pin(keep_connected(&cluster, Arc::clone(&definition), started, &dial)), if is_enabled => {}
         }
         cluster.set_uplink_state(None);
     }
@@ -82,10 +84,11 @@ async fn delete_cursor(cluster: &Cluster) -> Result<(), Error> {
 async fn keep_connected<F: Future<Output = String>>(
     cluster: &Cluster,
     definition: Arc<Definition>,
+    started: Instant,
     dial: &impl Fn(Uplink, Wire) -> F,
 ) {
     let uplink = definition.uplink().expect("it has this kind");
-    let (started, mut backoff) = (Instant::now(), BACKOFF);
+    let mut backoff = BACKOFF;
     let mut state = UplinkState { since: cluster.now(), ..UplinkState::default() };
     loop {
         cluster.set_uplink_state(Some(state.clone()));

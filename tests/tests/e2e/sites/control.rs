@@ -58,6 +58,23 @@ async fn a_command_runs_once_although_its_outcome_was_lost_and_a_method_gets_its
 }
 
 #[tokio::test]
+async fn a_command_on_its_way_outlasts_a_change_of_the_uplink() -> Result<()> {
+    let pair = Pair::start("--down").await?;
+    let (mut pump, centre) = (pair.pump().await?, &pair.centre);
+    pump.subscribe_commands(1).await?;
+    shown(centre, "devices get north~pump", "the child", |_| true).await;
+
+    pair.line.alter(0, |line| line.from_listener.is_frozen = true);
+    run(centre, 0, "commands send north~pump start").await?;
+    shown(centre, "commands list north~pump", "its handover", |it| it["state"] != "queued").await;
+    run(&pair.site, 0, "uplink disable").await?;
+    pair.until_listed("the end of the connection", |site| site["connected"] == false).await;
+    pair.mend().await?;
+    assert_eq!(pump.command().await?.text(), "start");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_setpoint_waits_for_the_line_and_is_confirmed_unless_the_site_has_changed_it()
 -> Result<()> {
     let networks = [("modbus.networks", r#"["127.0.0.2"]"#)];
