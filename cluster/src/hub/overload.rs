@@ -120,6 +120,17 @@ impl Cluster {
         }
     }
 
+    /// A leader that is in contact, but has served nobody until the deadline, is overloaded. Connections then wait, and stay open.
+    fn busy_if_led(&self, error: Error) -> Error {
+        if let Error::NoLeader { group: group @ GroupId::Shard(shard) } = error
+            && self.has_leader(self.shared.groups.group_of(shard))
+            && !self.shared.router.is_cut_off(shard)
+        {
+            return Error::Busy { what: format!("the queue of {group}") };
+        }
+        error
+    }
+
     /// Runs a device's request without messages when flow control permits it.
     pub(crate) fn with_permit<'a, T, F: Future<Output = Result<T, Error>>>(
         &'a self,
@@ -143,7 +154,7 @@ impl Cluster {
         let begun = Instant::now();
         let answer = self.noting_lag(device, pin!(request())).await;
         turn.finish(answer.as_ref().err(), begun.elapsed());
-        answer
+        answer.map_err(|error| self.busy_if_led(error))
     }
 
     /// Without `rank`, the request has that of its device. Fails if the group has answered no request for the length of a deadline.
@@ -165,7 +176,7 @@ impl Cluster {
             let request = Request { device: device.clone(), shard: lagging, rank, weight };
             let _wait = Wait { cluster: self, device, since: Instant::now() };
             let turn = window.enter(request, || shared.router.is_cut_off(shard)).await;
-            turn.ok_or(Error::NoLeader { group })
+            turn.ok_or_else(|| self.busy_if_led(Error::NoLeader { group }))
         })
     }
 

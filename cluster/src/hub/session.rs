@@ -34,6 +34,7 @@ use tracing::debug;
 use crate::admission::Holder;
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
+use crate::overload::back_off::patiently;
 use crate::overload::commit_delay::Recency;
 use crate::overload::queue::Rank;
 use crate::overload::rate_limit::{RateLimit, check_rate};
@@ -267,7 +268,8 @@ impl Session {
 
     /// Waits for the turn of a batch. The caller can then include the messages that have arrived meanwhile.
     pub async fn turn(&self) -> Result<Turn, Error> {
-        self.cluster.wait_for_turn(self.shard, &self.device, None, BATCH).await
+        let wait = || self.cluster.wait_for_turn(self.shard, &self.device, None, BATCH);
+        patiently(wait, || true).await
     }
 
     /// Like [`Self::append`], after [`Self::turn`].

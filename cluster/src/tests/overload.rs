@@ -163,3 +163,25 @@ async fn a_message_outlasts_the_deadline_at_a_slow_leader_and_is_reported_as_lag
     timeout(deadline, &mut sending).await.expect_err("it has no timeout yet");
     sending.await.expect("stored");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_serves_nobody_until_the_deadline_is_busy_and_not_missing() {
+    let (Node { cluster, .. }, pump) = (start_in_memory(1).await.remove(0), id("pump-7"));
+    create(&cluster, &pump).await;
+    let (session, _queue) = open(&cluster, &pump).await;
+    let groups = &cluster.shared.groups;
+    let leader = groups.get(groups.group_of(shard(&cluster, &pump))).expect("a replica");
+
+    let refusing = leader.refuse_entries().await;
+    let refused = session.append(vec![message("a")]).await;
+    drop(refusing);
+    let turns = take_all_turns(&cluster, &pump);
+    let queued = session.append(vec![message("a")]).await;
+    let answers = [refused, queued];
+    assert!(answers.iter().all(|it| matches!(it, Err(Error::Busy { .. }))), "{answers:?}");
+
+    let mut batch = Box::pin(session.turn());
+    timeout(3 * cluster.shared.config.limits.deadline, &mut batch).await.expect_err("it waits");
+    drop(turns);
+    session.append_in_turn(batch.await.expect("a turn"), vec![message("a")]).await.expect("stored");
+}
