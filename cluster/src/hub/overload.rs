@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::ids::{DeviceId, GroupId, ShardId};
+use drover_core::ids::{DeviceId, ShardId};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -18,7 +18,6 @@ use crate::overload::queue::Rank;
 use crate::overload::reads::Reads;
 use crate::overload::window::{Request, Turn};
 use crate::raft::timer_coalescing::sleep_aligned;
-use crate::shard::router::Target;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -41,7 +40,7 @@ pub(crate) async fn read_in_turn(cluster: Cluster) {
     let flow_control = &cluster.shared.flow_control;
     let has_room = || {
         let mut windows = flow_control.windows();
-        windows.retain(|group, _| cluster.has_leader(*group));
+        windows.retain(|group, _| cluster.shared.router.has_leader(*group));
         windows.is_empty() || windows.values().any(|window| !window.has_queue())
     };
     flow_control.reads.hand_out(has_room).await;
@@ -77,7 +76,7 @@ pub(crate) async fn watch(cluster: Cluster) {
         for (group, window) in shared.flow_control.windows() {
             let waits = window.look(patience);
             // Fewer connections would not help a group without a leader.
-            if cluster.has_leader(group) {
+            if shared.router.has_leader(group) {
                 delay = delay.max(waits.delay);
             }
             for (shard, is_login) in waits.late {
@@ -111,20 +110,10 @@ impl Drop for Wait<'_> {
 }
 
 impl Cluster {
-    fn has_leader(&self, group: GroupId) -> bool {
-        let groups = &self.shared.groups;
-        match self.shared.router.target_of(group, 0) {
-            Target::Here => !groups.is_cut_off(group),
-            Target::Node(node) => !groups.is_silent(node),
-            Target::Unknown => false,
-        }
-    }
-
     /// A leader that is in contact, but has served nobody until the deadline, is overloaded. Connections then wait, and stay open.
     fn busy_if_led(&self, error: Error) -> Error {
-        if let Error::NoLeader { group: group @ GroupId::Shard(shard) } = error
-            && self.has_leader(self.shared.groups.group_of(shard))
-            && !self.shared.router.is_cut_off(shard)
+        if let Error::NoLeader { group } = error
+            && self.shared.router.has_leader(group)
         {
             return Error::Busy { what: format!("the queue of {group}") };
         }

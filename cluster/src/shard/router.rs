@@ -201,6 +201,17 @@ impl Router {
         self.is_unreachable(address(shard), self.local(address(shard)).as_ref())
     }
 
+    /// Whether a leader is known, and in contact with this node.
+    pub(crate) fn has_leader(&self, to: GroupId) -> bool {
+        let local = self.local(to);
+        let is_known = match self.choose(to, local.as_ref(), 0) {
+            Target::Here => true,
+            Target::Node(node) => !self.groups.is_silent(node),
+            Target::Unknown => false,
+        };
+        is_known && !self.is_unreachable(to, local.as_ref())
+    }
+
     /// Whether no node can be asked. Without a replica here, any node that has one can name the leader.
     fn is_unreachable(&self, to: GroupId, local: Option<&Group>) -> bool {
         if let Some(group) = local {
