@@ -1,4 +1,4 @@
-"""Two simulated ovens behind an encrypted OPC UA server, for asyncua 2.1. Usage: python3 ovens.py [PORT]
+"""Two simulated ovens behind an encrypted OPC UA server, for asyncua 3.0. Usage: python3 ovens.py [PORT]
 
 It keeps its key in the current folder, and admits the clients whose certificates are in the folder `trusted`.
 """
@@ -40,7 +40,7 @@ async def add_oven(line: Node, name: str, degrees: float, sensor: int) -> tuple[
     setpoint = await add_number(oven, "Setpoint", degrees, "°C")
     await setpoint.set_writable()
     humidity = await add_number(oven, "Humidity", 0.0, "%")
-    await humidity.write_value(ua.DataValue(ua.Variant(12.5, ua.VariantType.Float), ua.StatusCode(sensor)))
+    await humidity.write_data_value(ua.DataValue(ua.Variant(12.5, ua.VariantType.Float), ua.StatusCode(sensor)))
     await oven.add_variable(namespace, "Recipe", "Rye <new>")
     return temperature, setpoint
 

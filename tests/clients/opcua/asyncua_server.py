@@ -38,7 +38,7 @@ class Users:
 
 def variant(kind, value):
     if kind == "Range":
-        return ua.Variant(ua.Range(value["low"], value["high"]))
+        return ua.Variant.from_python(ua.Range(value["low"], value["high"]))
     if kind in ("Float", "Double") and not isinstance(value, list):
         value = float(value)
     return ua.Variant(value, ua.VariantType["Int32" if kind == "Enumeration" else kind])
@@ -53,14 +53,14 @@ async def add_nodes(server):
         for depth in range(1, len(names)):
             if names[:depth] not in folders:
                 folder = ua.NodeId(".".join(names[:depth]), plant), ua.QualifiedName(names[depth - 1], plant)
-                folders[names[:depth]] = await folders[names[: depth - 1]].add_object(*folder)
+                folders[names[:depth]] = await folders[names[: depth - 1]].add_object_with_id(*folder)
         data_type = (await new_enum(server, plant, f"{names[-1]}Type", it["states"])).nodeid if "states" in it else None
         named = ua.NodeId(".".join(names), index), ua.QualifiedName(names[-1], index)
-        node = await folders[names[:-1]].add_variable(*named, variant(it["type"], it["value"]), datatype=data_type)
+        node = await folders[names[:-1]].add_variable_with_id(*named, variant(it["type"], it["value"]), datatype=data_type)
         await node.set_writable(it.get("write", False))
         if "unit" in it:
             unit = ua.EUInformation(DisplayName=ua.LocalizedText(it["unit"]))
-            await node.add_property(ua.NodeId(0, plant), ua.QualifiedName("EngineeringUnits", 0), unit)
+            await node.add_property_with_id(ua.NodeId(0, plant), ua.QualifiedName("EngineeringUnits", 0), ua.Variant.from_python(unit))
         variables.setdefault(it["path"], (node, it["type"]))
 
 
