@@ -15,8 +15,8 @@ pub enum Item {
     Action(bool),
 }
 
-/// `is_settled`: the last cause has had time to act.
-pub fn check(device: &str, items: &[Item], is_settled: bool) -> Option<Violation> {
+/// The last cause must have had time to act.
+pub fn check(device: &str, items: &[Item]) -> Option<Violation> {
     let (mut unused, mut is_on) = (0, false);
     for (place, item) in items.iter().enumerate() {
         let Item::Action(on) = *item else { continue };
@@ -27,7 +27,7 @@ pub fn check(device: &str, items: &[Item], is_settled: bool) -> Option<Violation
         (unused, is_on) = (unused + cause + 1, on);
     }
     let last = items.iter().rfind(|it| !matches!(it, Item::Action(_)));
-    (is_settled && last == Some(&Item::Cause(!is_on))).then(|| {
+    (last == Some(&Item::Cause(!is_on))).then(|| {
         Violation::new("P9 the last cause acts", device, format!("{last:?} has no action"))
     })
 }
@@ -37,23 +37,22 @@ mod tests {
     use super::*;
 
     /// `+` and `-` are causes, `~` is a stale sample, and `^` and `v` are actions.
-    fn is_broken(log: &str, is_settled: bool) -> bool {
+    fn is_broken(log: &str) -> bool {
         let item = |sign| match sign {
             '+' | '-' => Item::Cause(sign == '+'),
             '~' => Item::Stale,
             _ => Item::Action(sign == '^'),
         };
-        check("tank", &log.chars().map(item).collect::<Vec<_>>(), is_settled).is_some()
+        check("tank", &log.chars().map(item).collect::<Vec<_>>()).is_some()
     }
 
     #[test]
     fn an_action_without_a_fresh_cause_a_repeat_and_a_lost_last_action_are_found() {
         for log in ["~~+^-v", "+-+^", "+-^v", "+^~", "-"] {
-            assert!(!is_broken(log, true), "{log}");
+            assert!(!is_broken(log), "{log}");
         }
         for log in ["~^", "++^-v~^", "+^^", "+^~v", "+^-", "~+"] {
-            assert!(is_broken(log, true), "{log}");
+            assert!(is_broken(log), "{log}");
         }
-        assert!(!is_broken("+^-", false));
     }
 }

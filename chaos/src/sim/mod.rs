@@ -193,9 +193,9 @@ impl Run {
             return self.give_up("I-38 heal", "the clients of the broker do not finish");
         }
         if self.plan.has_plant() {
-            // The verdict names a gap that stays.
+            // The verdict names a gap that stays, or an action that does not come.
             self.step_until(GAPS_MS_MAX, Some(faults), |run| {
-                run.now_ms().is_multiple_of(GAPS_EVERY_MS) && run.has_no_gaps()
+                run.now_ms().is_multiple_of(GAPS_EVERY_MS) && run.has_plant_settled()
             });
         }
         let unsettled = |run: &mut Self| run.observer.unsettled_file(&run.machines);
@@ -222,13 +222,16 @@ impl Run {
         }
     }
 
-    fn has_no_gaps(&self) -> bool {
+    fn has_plant_settled(&self) -> bool {
         let streams =
             self.plan.shard_count().shards().map(|shard| {
                 Some((shard.number(), self.observer.stream(&self.machines, shard).ok()?))
             });
         let streams: Option<BTreeMap<_, _>> = streams.collect();
-        streams.is_some_and(|it| assets::sums(&it).iter().all(|sum| sum.gap().is_none()))
+        streams.is_some_and(|it| {
+            assets::sums(&it).iter().all(|sum| sum.gap().is_none())
+                && present::check(&it).1.is_empty()
+        })
     }
 
     fn enter(&self, phase: Phase) {

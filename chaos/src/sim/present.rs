@@ -29,8 +29,6 @@ const CYCLE_S: u64 = 30;
 const SILENT_S: Range<u64> = 0..5;
 const BACKLOG_S: Range<u64> = 5..20;
 const FULL_S: Range<u64> = 5..25;
-/// Longer than an action waits after a backlog and a failover.
-const SETTLED_MS: u64 = 15_000;
 
 pub(super) fn id(name: &str) -> DeviceId {
     name.parse().expect("a legal id")
@@ -90,21 +88,13 @@ fn item(stored: &StoredMessage, newest_ms: &mut u64) -> Option<Item> {
 
 /// Returns the number of actions, too.
 pub(super) fn check(streams: &BTreeMap<u32, Vec<StoredMessage>>) -> (u64, Vec<Violation>) {
-    let all = || streams.values().flatten();
-    let end = all().map(|it| it.at).max().unwrap_or_default();
     let (mut switches, mut violations) = (0, Vec::new());
-    for (device, settled_ms) in [(TANK, SETTLED_MS), (ROOM, actions::ON_THE_WAY_MS)] {
-        let (mut items, mut newest_ms, mut is_settled) = (Vec::new(), 0, true);
-        for stored in all().filter(|it| it.device.as_str() == device) {
-            let Some(item) = item(stored, &mut newest_ms) else { continue };
-            if let Item::Action(_) = item {
-                switches += 1;
-            } else {
-                is_settled = stored.at.plus_ms(settled_ms) < end;
-            }
-            items.push(item);
-        }
-        violations.extend(p9_present::check(device, &items, is_settled));
+    for device in [TANK, ROOM] {
+        let mut newest_ms = 0;
+        let own = streams.values().flatten().filter(|it| it.device.as_str() == device);
+        let items: Vec<_> = own.filter_map(|it| item(it, &mut newest_ms)).collect();
+        switches += items.iter().filter(|it| matches!(it, Item::Action(_))).count() as u64;
+        violations.extend(p9_present::check(device, &items));
     }
     (switches, violations)
 }
