@@ -110,7 +110,7 @@ impl Drop for Wait<'_> {
 }
 
 impl Cluster {
-    /// A leader that is in contact, but has served nobody until the deadline, is overloaded. Connections then wait, and stay open.
+    /// A leader that is in contact, but has taken no request until the deadline, is overloaded. Connections then wait, and stay open.
     fn busy_if_led(&self, error: Error) -> Error {
         if let Error::NoLeader { group } = error
             && self.shared.router.has_leader(group)
