@@ -10,6 +10,7 @@ mod broker;
 mod clock;
 mod commands;
 mod commit_delay;
+mod corrections;
 mod costs;
 mod critical_tasks;
 mod damage;

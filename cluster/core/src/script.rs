@@ -532,6 +532,7 @@ fn show_effect(effect: &Effect) -> String {
         Effect::FeedbackAppended { next } => format!("feedback ends at {next}"),
         Effect::Published { next } => format!("publications end at {next}"),
         Effect::PatchRefused { device, reason } => format!("patch of {device} refused: {reason}"),
+        Effect::Corrected => "corrected".to_owned(),
         Effect::Wakeup(wakeup) => format!("wakeup {wakeup:?}"),
         Effect::Appended { first, count } => format!("appended {count} from {first}"),
         Effect::Notify(Happened { at, event, .. }) => format!("{} at {at}", show_event(event)),

@@ -343,13 +343,14 @@ impl ShardState {
             return Ok((applied.outcome, applied.effects));
         }
         let offset = self.stream.next;
-        let (outcome, effects) = self.load_and_apply(chunk, id, change, at)?;
+        let (outcome, mut effects) = self.load_and_apply(chunk, id, change, at)?;
         if let (DeviceChange::Import(import), Ok(_)) = (change, &outcome)
             && let Some((action, selection)) = import.correction.as_deref().cloned()
         {
             let generation = import.seen.generation;
             let correction = Correction { offset, at, generation, action, selection };
             self.writes.push(corrections::put(self.shard, id, &correction));
+            effects.push(Effect::Corrected);
         }
         Ok((outcome, effects))
     }

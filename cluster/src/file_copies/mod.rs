@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::ids::{NodeId, Offset, ShardId};
+use drover_core::ids::{NodeId, ShardId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -46,8 +46,8 @@ pub(crate) struct History {
     writing: tokio::sync::Mutex<()>,
     /// A leader holds this from counting the copies of files until it has changed the manifest or the voters.
     pub(crate) counting: tokio::sync::Mutex<()>,
-    /// For each shard, the last offset for whose rollups a correction has waited.
-    pub(crate) hurried: tokio::sync::watch::Sender<BTreeMap<ShardId, Offset>>,
+    /// Wakes sealing when a shard that this node leads has a new correction.
+    pub(crate) corrected: Notify,
     holds: Arc<()>,
     /// When each node last announced a hold.
     leases: Mutex<BTreeMap<NodeId, Instant>>,
@@ -82,7 +82,7 @@ impl History {
             lanes: Default::default(),
             writing: tokio::sync::Mutex::default(),
             counting: tokio::sync::Mutex::default(),
-            hurried: tokio::sync::watch::Sender::default(),
+            corrected: Notify::new(),
             holds: Arc::default(),
             leases: Mutex::default(),
             saved_damage: Mutex::default(),

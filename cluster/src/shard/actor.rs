@@ -268,7 +268,8 @@ impl ShardState {
                     self.mailbox_timer.count_anew(&self.context);
                 }
                 // The proposer has handled these already.
-                Effect::FeedbackAppended { .. }
+                Effect::Corrected
+                | Effect::FeedbackAppended { .. }
                 | Effect::MailboxMoved { .. }
                 | Effect::PatchRefused { .. }
                 | Effect::Published { .. } => {}

@@ -317,6 +317,7 @@ fn note(shared: &Shared, effect: &Effect, growth: &mut Growth, wanted: Sources) 
             let (address, now) = (Ipv4Addr::UNSPECIFIED.into(), shared.clock.now());
             shared.device_problems.note(device, address, &reason, now);
         }
+        Effect::Corrected => shared.history.corrected.notify_one(),
         Effect::FeedbackAppended { next } => growth.feedback = *next,
         Effect::MailboxMoved { queued, endings, waiting } => {
             metrics::mailbox_moved(*queued, endings, *waiting);

@@ -33,6 +33,8 @@ pub enum Effect {
     Published { next: Offset },
     /// A message was stored, but the twin has refused its patch. List that among the problems of the device.
     PatchRefused { device: DeviceId, reason: String },
+    /// A correction of readings was stored: the rollups must get it.
+    Corrected,
     /// An outbox has new relay batches, or there is a new timer.
     Wakeup(Wakeup),
     /// Tell live readers what happened to a device.

@@ -210,7 +210,7 @@ impl Read for GetCorrections {
     }
 }
 
-/// Whether the rollups have the item at this offset. If not, the leader makes them at once.
+/// Whether the rollups have the item at this offset.
 #[derive(Debug, Encode, Decode)]
 #[cbor(transparent)]
 pub(crate) struct AskForRollups(#[n(0)] pub(crate) Offset);
@@ -219,15 +219,7 @@ impl Read for AskForRollups {
     type Answer = bool;
 
     fn run(&self, view: &ShardView<'_>) -> Result<bool, ReadError> {
-        let is_done = self.0 < state::stream(view.store, view.shard)?.sealed.rolled_until();
-        if !is_done {
-            view.shared.history.hurried.send_if_modified(|all| {
-                let known = all.get(&view.shard).copied();
-                all.insert(view.shard, known.unwrap_or_default().max(self.0));
-                known < Some(self.0)
-            });
-        }
-        Ok(is_done)
+        Ok(self.0 < state::stream(view.store, view.shard)?.sealed.rolled_until())
     }
 }
 

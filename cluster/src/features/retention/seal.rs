@@ -18,9 +18,9 @@ use crate::features::retention::tasks;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
 use crate::storage::records::state;
-use crate::storage::series::manifest;
 use crate::storage::series::occupancy::Meter;
 use crate::storage::series::segments::plan::{self, Job, JobKind};
+use crate::storage::series::{corrections, manifest};
 use crate::storage::{Error, at_length};
 use crate::wire::history::FileName;
 
@@ -37,10 +37,10 @@ const TRIMMED_MAX: usize = 16;
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut known = BTreeMap::new();
     let mut has_more = false;
-    let mut hurried = shared.history.hurried.subscribe();
     loop {
         if !std::mem::take(&mut has_more) {
-            drop(timeout(shared.config.limits.retention_interval, hurried.changed()).await);
+            let corrected = shared.history.corrected.notified();
+            drop(timeout(shared.config.limits.retention_interval, corrected).await);
         }
         if shared.meta().is_none_or(|meta| meta.restoring.is_some()) {
             continue;
@@ -80,9 +80,7 @@ struct ShardMemo {
 async fn look(leader: &ShardLeader, known: &mut ShardMemo) -> Result<bool, Error> {
     let (shared, shard, storage) = (&*leader.shared, leader.shard, leader.storage());
     let (sealing, load) = (shared.config.sealing, Load::from_now(shared));
-    let hurried = shared.history.hurried.borrow().get(&shard).copied();
-    if let Some(offset) = hurried
-        && state::stream(storage, shard)?.sealed.rolled_until() <= offset
+    if at_length(|| corrections::has_unrolled(storage, shard))?
         && let Some(job) =
             shared.history.in_background(move |it| plan::roll_up(it, shard, &sealing)).await?
         && attempt(leader, &job, known).await.is_some()
@@ -99,7 +97,7 @@ async fn look(leader: &ShardLeader, known: &mut ShardMemo) -> Result<bool, Error
         last_at = attempt(leader, &job, known).await;
     }
     if let Some(last_at) = last_at {
-        give_way(shared, load, last_at).await;
+        give_way(&leader.shared, load, last_at).await;
     }
     let kept_from = shared.clock.retention_time(sealing.rollups_ms).minus_ms(sealing.rollups_ms);
     let days = Some([now, kept_from].map(|time| time.get() / DAY_MS));
@@ -211,14 +209,17 @@ impl Load {
     }
 }
 
-/// Pauses after a segment, while the node is busy. `load` began with the sealing. `last_at`: the time of the newest sealed message.
-async fn give_way(shared: &Shared, mut load: Load, last_at: LogTime) {
+/// Pauses after a segment, while the node is busy and no correction waits for its rollups.
+///
+/// `load` began with the sealing. `last_at`: the time of the newest sealed message.
+async fn give_way(shared: &Arc<Shared>, mut load: Load, last_at: LogTime) {
     let sealing = shared.config.sealing;
     let overdue_ms =
         shared.clock.aged(sealing.after_ms).since_ms(last_at.plus_ms(sealing.after_ms));
     let [backlog, span] = [overdue_ms, sealing.span_ms].map(Duration::from_millis);
     let mut left = pause(load.since.elapsed(), backlog, span);
-    while !left.is_zero() && load.is_high(shared) {
+    let waits = |leader: &ShardLeader| matches!(leader.read(corrections::has_unrolled), Ok(true));
+    while !left.is_zero() && load.is_high(shared) && !ShardLeader::all(shared).iter().any(waits) {
         load = Load::from_now(shared);
         sleep(left.min(LOOK_EVERY)).await;
         left = left.saturating_sub(LOOK_EVERY);

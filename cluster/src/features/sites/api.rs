@@ -4,7 +4,7 @@ use drover_core::alarm::hub;
 use drover_core::change::Message;
 use drover_core::device::Device;
 use drover_core::gaps::{Reader, ReaderKind};
-use drover_core::ids::{DeviceId, Offset};
+use drover_core::ids::DeviceId;
 use drover_core::operations::{Answer as _, FromSite, SiteStep};
 use drover_core::readings::corrections::{Action, Selection};
 use drover_core::sites::CONSUMER_GROUP;
@@ -15,7 +15,7 @@ use super::reads::{
 };
 use crate::error::{Error, unexpected};
 use crate::features::readings::corrections::needed;
-use crate::features::readings::reads::{AskForRollups, GetCorrections};
+use crate::features::readings::reads::GetCorrections;
 use crate::hub::cluster::Cluster;
 use crate::hub::session::Session;
 use crate::overload::rate_limit::check_rate;
@@ -98,11 +98,6 @@ impl Cluster {
             Err(Error::Refused(_)) => Ok(Some(selection)),
             Err(error) => Err(error),
         }
-    }
-
-    /// Makes the rollups follow a correction now, and not at the next sealing.
-    pub async fn hurry_rollups(&self, child: &DeviceId, correction: Offset) -> Result<(), Error> {
-        self.read(self.shard_of(child)?, AskForRollups(correction)).await.map(drop)
     }
 
     /// The name of a device's type, by its tags or by the model that it has announced.

@@ -230,11 +230,10 @@ impl Centre {
         }))))
     }
 
-    /// Makes this hub's rollups and assets follow the last correction of a child.
+    /// Makes this hub's assets follow the last correction of a child.
     async fn follow_correction(&self, child: &DeviceId) -> Result<(), Error> {
         let all = unless_refused(self.cluster.corrections(child).await)?.unwrap_or_default();
         let Some(last) = all.0.last() else { return Ok(()) };
-        self.cluster.hurry_rollups(child, last.offset).await?;
         let id = if let corrections::Action::Undo(id) = last.action { id } else { last.offset };
         unless_refused(self.cluster.correct_assets(child, id).await).map(drop)
     }
