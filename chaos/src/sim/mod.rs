@@ -77,10 +77,10 @@ const HEAL_MS_MAX: u64 = 30_000;
 const ROLLOUTS_MS_MAX: u64 = 180_000;
 /// Time for the clients of the broker to receive everything. It does not count either.
 const BROKER_MS_MAX: u64 = 60_000;
-/// Time for the asset to fill its gaps. It does not count either.
-const GAPS_MS_MAX: u64 = 60_000;
-/// Looking for gaps reads all streams.
-const GAPS_EVERY_MS: u64 = 2_000;
+/// Time for the asset to fill its gaps, and for the last action of a rule. It does not count either.
+const PLANT_MS_MAX: u64 = 60_000;
+/// Looking for those reads all streams.
+const PLANT_EVERY_MS: u64 = 2_000;
 /// Time for repairing, fetching and removing files of history. It does not count either.
 const FILES_MS_MAX: u64 = 30_000;
 /// After this time under load, every shard has files.
@@ -194,8 +194,8 @@ impl Run {
         }
         if self.plan.has_plant() {
             // The verdict names a gap that stays, or an action that does not come.
-            self.step_until(GAPS_MS_MAX, Some(faults), |run| {
-                run.now_ms().is_multiple_of(GAPS_EVERY_MS) && run.has_plant_settled()
+            self.step_until(PLANT_MS_MAX, Some(faults), |run| {
+                run.now_ms().is_multiple_of(PLANT_EVERY_MS) && run.has_plant_settled()
             });
         }
         let unsettled = |run: &mut Self| run.observer.unsettled_file(&run.machines);
