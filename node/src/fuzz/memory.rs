@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use super::{Lab, Target, ports};
+use super::{Lab, Target, ports, sites};
 
 /// The largest parsed JSON, two copies of it, and buffers.
 const GROWTH_KIB_MAX: u64 = 160 * 1024;
@@ -15,7 +15,7 @@ const FAT: &str = r#"{"":{"":{"":{"":{"":""}}}}}"#;
 impl Target {
     /// Starts the hub if the target needs it, so that its memory does not count for an input.
     pub fn warm_up(&self, lab: &Lab) {
-        if ports::TARGETS.iter().any(|target| target.name == self.name) {
+        if ports::TARGETS.iter().chain(sites::TARGETS).any(|target| target.name == self.name) {
             ports::started(lab);
         }
     }

@@ -79,10 +79,12 @@ fn try_all(targets: &[Target], mutations: usize) {
             accepted.unwrap_or_else(|| panic!("{} panics at {shown}", target.name))
         };
         target.warm_up(&lab);
+        let had_hub = lab.hub.get().is_some();
         let (seeds, patience) = ((target.seeds)(), lab.patience.replace(Duration::from_mins(1)));
         let refusing = seeds.iter().filter(|seed| !run(seed));
         refused.extend(refusing.map(|seed| format!("{}: {}", target.name, seed.escape_ascii())));
         lab.patience.set(patience);
+        assert_eq!(lab.hub.get().is_some(), had_hub, "an input of {} starts the hub", target.name);
         let mut random = StdRng::seed_from_u64(25);
         for seed in seeds.iter().cycle().take(mutations) {
             let mut input = seed.clone();
