@@ -18,9 +18,9 @@ use crate::features::retention::tasks;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
 use crate::storage::records::state;
+use crate::storage::series::manifest;
 use crate::storage::series::occupancy::Meter;
 use crate::storage::series::segments::plan::{self, Job, JobKind};
-use crate::storage::series::{corrections, manifest};
 use crate::storage::{Error, at_length};
 use crate::wire::history::FileName;
 
@@ -80,7 +80,7 @@ struct ShardMemo {
 async fn look(leader: &ShardLeader, known: &mut ShardMemo) -> Result<bool, Error> {
     let (shared, shard, storage) = (&*leader.shared, leader.shard, leader.storage());
     let (sealing, load) = (shared.config.sealing, Load::from_now(shared));
-    if at_length(|| corrections::has_unrolled(storage, shard))?
+    if at_length(|| plan::has_unrolled_correction(storage, shard))?
         && let Some(job) =
             shared.history.in_background(move |it| plan::roll_up(it, shard, &sealing)).await?
         && attempt(leader, &job, known).await.is_some()
@@ -218,7 +218,8 @@ async fn give_way(shared: &Arc<Shared>, mut load: Load, last_at: LogTime) {
         shared.clock.aged(sealing.after_ms).since_ms(last_at.plus_ms(sealing.after_ms));
     let [backlog, span] = [overdue_ms, sealing.span_ms].map(Duration::from_millis);
     let mut left = pause(load.since.elapsed(), backlog, span);
-    let waits = |leader: &ShardLeader| matches!(leader.read(corrections::has_unrolled), Ok(true));
+    let waits =
+        |leader: &ShardLeader| matches!(leader.read(plan::has_unrolled_correction), Ok(true));
     while !left.is_zero() && load.is_high(shared) && !ShardLeader::all(shared).iter().any(waits) {
         load = Load::from_now(shared);
         sleep(left.min(LOOK_EVERY)).await;

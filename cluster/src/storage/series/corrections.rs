@@ -7,8 +7,7 @@ use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::StoredMessage;
 use drover_core::readings::corrections::{self, Correction, Corrections, Filter};
 
-use super::late;
-use crate::storage::records::state::{self, decoded};
+use crate::storage::records::state::decoded;
 use crate::storage::scan::{for_each, parsing_turn};
 use crate::storage::{Error, Storage, Table, Write, keys};
 use crate::wire::message::Content;
@@ -52,16 +51,6 @@ pub(crate) fn of(
     device: &DeviceId,
 ) -> Result<Corrections, Error> {
     Ok(scan(storage, keys_of(shard, device))?.remove(device).unwrap_or_default())
-}
-
-/// Whether the rollups lack a correction. Until they have it, their hours count what it has deleted.
-pub(crate) fn has_unrolled(storage: &dyn Storage, shard: ShardId) -> Result<bool, Error> {
-    let stream = state::stream(storage, shard)?;
-    let from = stream.sealed.rolled_until();
-    // Each correction is an import, and a shard can have many more old corrections than new imports.
-    let (import_bytes, _) = late::imports(storage, shard, from..stream.next)?;
-    let is_unrolled = |all: &Corrections| all.0.last().is_some_and(|it| it.offset >= from);
-    Ok(import_bytes > 0 && of_shard(storage, shard)?.values().any(is_unrolled))
 }
 
 pub(crate) fn put(shard: ShardId, device: &DeviceId, correction: &Correction) -> Write {

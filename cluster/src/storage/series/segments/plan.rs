@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::readings::clock::times_in;
+use drover_core::readings::corrections::Corrections;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::shard_operations::Replace;
 use drover_core::stream::Stream;
@@ -21,7 +22,7 @@ use super::{Segment, corrupt};
 use crate::storage::records::state;
 use crate::storage::series::chunks::last_at;
 use crate::storage::series::stream::{self, View, between_truncations};
-use crate::storage::series::{late, manifest, rollups};
+use crate::storage::series::{corrections, late, manifest, rollups};
 use crate::storage::{Error, Storage};
 use crate::wire::history::FileName;
 use crate::wire::record::{chunk_end, source_from_record};
@@ -295,6 +296,19 @@ fn is_due_early(
     }
     let (bytes, newest) = late::imports(storage, shard, start..stream.next)?;
     Ok(bytes >= IMPORT_BYTES_MIN && age_ms(newest)? >= sealing.early_after_ms())
+}
+
+/// Whether the rollups lack a correction. Until they have it, their hours count what it has deleted.
+pub(crate) fn has_unrolled_correction(
+    storage: &dyn Storage,
+    shard: ShardId,
+) -> Result<bool, Error> {
+    let stream = state::stream(storage, shard)?;
+    let from = stream.sealed.rolled_until();
+    // Each correction is an import, and a shard can have many more old corrections than new imports.
+    let (import_bytes, _) = late::imports(storage, shard, from..stream.next)?;
+    let is_unrolled = |all: &Corrections| all.0.last().is_some_and(|it| it.offset >= from);
+    Ok(import_bytes > 0 && corrections::of_shard(storage, shard)?.values().any(is_unrolled))
 }
 
 /// The job that rolls up as many chunks as a segment may have, however young they are. `None`: all are rolled up.
